@@ -116,6 +116,7 @@ async fn begin_gateway_of(
             incarnation: Incarnation(1),
         },
         listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
+        api_listen: None,
         apps,
         workers: 2,
         activity_timeout: Duration::from_secs(120),

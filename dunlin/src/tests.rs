@@ -10,6 +10,7 @@ fn flags_and_variables_are_read_without_what_stands_around_them() {
         ("acme-directory", "https://127.0.0.1:1/dir"),
         ("acme-email", "a@b.example"),
         ("admin", "9601"),
+        ("api-listen", "127.0.0.1:1"),
         ("app", "a:b:c"),
         ("bootstrap-expect", "3"),
         ("bus", "nats://a"),

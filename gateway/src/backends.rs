@@ -12,8 +12,9 @@ use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use hyper::{Request, StatusCode};
 use proto::app::centrifuge::Proxy;
 use proto::id::AppId;
+use proto::time::Timestamp;
 use proto_bus::conditions::{self, of_gateways::BACKEND_FAILS};
-use proto_bus::outgoing::http::{Client, Proxies};
+use proto_bus::outgoing::http::{Answer, Client, Proxies, is_loopback};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
@@ -23,11 +24,14 @@ use crate::core::work::WAIT_MAX;
 
 /// Most bytes of an answer.
 const ANSWER_BYTES_MAX: usize = 1_024 * 1_024;
+const REDIRECTS_MAX: usize = 5;
 /// For how long a failure is shown.
 const FAILURE_SHOWN: Duration = Duration::from_secs(30);
 
 pub(crate) struct Backends {
     client: Client,
+    /// Ignores `HTTP_PROXY` and its relatives.
+    direct: Client,
     /// Only requests keep a bound alive.
     bounds: Mutex<HashMap<(AppId, String), Weak<Semaphore>>>,
 }
@@ -36,6 +40,7 @@ impl Backends {
     pub(crate) fn new(proxies: Proxies) -> Self {
         Self {
             client: Client::new(proxies),
+            direct: Client::new(Proxies::default()),
             bounds: Mutex::default(),
         }
     }
@@ -124,10 +129,7 @@ impl Backends {
         {
             request.headers_mut().insert(name, value);
         }
-        let answer = self
-            .client
-            .send(request, proxy.timeout, ANSWER_BYTES_MAX)
-            .await?;
+        let answer = self.follow(proxy, request).await?;
         match (
             answer.head.status,
             proxy.statuses.get(&answer.head.status.as_u16()),
@@ -139,7 +141,38 @@ impl Backends {
             (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, None) if is_refresh => {
                 Ok(Ok(Found::Terms(None)))
             }
+            (status, None) if status.is_redirection() => Err(format!(
+                "status {status}: only 307 and 308 are followed, within one origin and {REDIRECTS_MAX} times; correct the url"
+            )),
             (status, None) => Err(format!("status {status}")),
+        }
+    }
+
+    /// Sends a request, and follows the redirects that keep its body. Another origin must not get the
+    /// cookies of clients.
+    async fn follow(&self, proxy: &Proxy, mut request: Request<Bytes>) -> Result<Answer, String> {
+        let is_direct = proxy.is_direct || is_loopback(request.uri());
+        let client = if is_direct {
+            &self.direct
+        } else {
+            &self.client
+        };
+        let (began, mut time_limit, mut redirects) = (Timestamp::now(), proxy.timeout, 0);
+        loop {
+            let answer = client
+                .send(request.clone(), time_limit, ANSWER_BYTES_MAX)
+                .await?;
+            let is_followed = redirects < REDIRECTS_MAX
+                && !proxy.statuses.contains_key(&answer.head.status.as_u16());
+            match answer
+                .redirect_within_origin(request.uri())
+                .filter(|_| is_followed)
+            {
+                Some(next) => *request.uri_mut() = next,
+                None => return Ok(answer),
+            }
+            time_limit = proxy.timeout.saturating_sub(Timestamp::now().since(began));
+            redirects += 1;
         }
     }
 

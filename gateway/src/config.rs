@@ -26,6 +26,8 @@ pub struct Config {
     pub gateway: GatewayRef,
     /// The address for clients and backends.
     pub listen: SocketAddr,
+    /// The address for backends alone, without TLS. The server API of Centrifuge is then only there.
+    pub api_listen: Option<SocketAddr>,
     /// The certificate for clients and backends. `None`: without TLS, or with a proxy for it.
     pub tls: Option<tls::Source>,
     /// For what clients may use HTTP/2.

@@ -30,7 +30,7 @@ use proto_bus::conditions::{self, of_clients::CLIENTS_STUCK};
 use crate::admission::{ConnectionPermit, Denial};
 use crate::context::{Context, Handover, Slot};
 use crate::core::admission::Refusal;
-use crate::core::rebalance::SendOn;
+use crate::core::rebalance::{Retry, SendOn};
 use crate::core::worker::{GuardedSession, Transport};
 use crate::problem::Problem;
 use crate::protocol::{Close, Farewell, Session};
@@ -54,6 +54,7 @@ pub(crate) struct Attempt {
     /// Whether an event stream [begins with `retry`](event_source::first_bytes) for all clients, and
     /// not only for an `EventSource`. The libraries of Centrifuge and Mastodon do not expect it.
     pub(crate) always_sends_retry: bool,
+    pub(crate) retry: Retry,
     pub(crate) applicant: recording::Applicant,
     transport: Transport,
     /// The outcome of the limit that it has exceeded.
@@ -87,6 +88,7 @@ impl Attempt {
             request: request.into_parts().0,
             subprotocol: None,
             always_sends_retry: false,
+            retry: Retry::Promptly,
             applicant: Default::default(),
             transport,
             exceeded: OnceLock::new(),
@@ -133,7 +135,7 @@ impl Attempt {
         let admitted = self
             .context
             .admission
-            .admit(app, self.address(), further_files);
+            .admit(app, self.address(), further_files, self.retry);
         admitted.inspect_err(|denial| match *denial {
             Denial::SentOn(reason) => self.send_on(reason),
             Denial::Refused(refusal) => self.count_limit(Some(app), refusal),

@@ -18,7 +18,7 @@ use proto::time::UnixTime;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
-use crate::core::access::{Authorization, Manage, ReadHistory};
+use crate::core::access::{Authorization, Manage, ReadHistory, Subscribe};
 use crate::core::history::Rewound;
 use crate::core::uplink::Order;
 use crate::core::work::Party;
@@ -74,6 +74,16 @@ impl Histories {
         limit: u16,
     ) -> Result<Arc<HistoryPage>, ErrorCode> {
         self.page(authorization.key(), from, limit).await
+    }
+
+    /// Reads a page of what a subscriber has missed. The caller has reserved its room.
+    pub(crate) async fn missed(
+        &self,
+        authorization: &Authorization<Subscribe>,
+        from: ReadFrom,
+    ) -> Result<Arc<HistoryPage>, ErrorCode> {
+        self.page(authorization.key(), from, proto::message::PAGE_MESSAGES_MAX)
+            .await
     }
 
     /// The position of a channel, which each right to that channel includes.

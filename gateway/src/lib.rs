@@ -18,6 +18,10 @@ mod admission;
     reason = "shell: starts the tasks that write long answers"
 )]
 mod answers;
+#[expect(
+    clippy::disallowed_methods,
+    reason = "shell: limits the time of redirects"
+)]
 mod backends;
 mod body;
 mod bridge;

@@ -45,11 +45,18 @@ pub async fn start(
         Some(path) => server::BoundSocket::unix(path)?,
         None => server::BoundSocket::tcp(config.listen)?,
     };
+    let for_backends = config
+        .api_listen
+        .map(server::BoundSocket::tcp)
+        .transpose()?;
     let address = bound.address().unwrap_or(config.listen);
     let load = |source| tls::Tls::load(source, config.http2, address);
     let tls = config.tls.clone().map(load).transpose()?;
     if config.mode == Mode::Server {
         bound.queue_connections()?;
+        for_backends
+            .iter()
+            .try_for_each(server::BoundSocket::queue_connections)?;
     }
     metrics.connections.set_capacity(&config.limits.admission);
     let seeker = mesh::Seeker::subscribe(config, bus, Arc::clone(&metrics)).await?;
@@ -62,6 +69,7 @@ pub async fn start(
     let needs_apps = frontends.iter().any(|frontend| frontend.needs_apps());
     let startup = Startup {
         bound,
+        for_backends,
         tls,
         frontends,
         metrics,
@@ -135,6 +143,7 @@ async fn await_apps(config: &Config, mut shutdown: watch::Receiver<bool>) -> boo
 /// What a gateway has prepared before it has a shard map.
 struct Startup {
     bound: server::BoundSocket,
+    for_backends: Option<server::BoundSocket>,
     tls: Option<tls::Tls>,
     frontends: Frontends,
     metrics: Arc<Metrics>,
@@ -152,6 +161,7 @@ async fn serve(
 ) -> Result<(), Error> {
     let Startup {
         bound,
+        for_backends,
         tls,
         frontends,
         metrics,
@@ -160,6 +170,7 @@ async fn serve(
         hurry,
     } = startup;
     let listener = bound.listen()?;
+    let for_backends = for_backends.map(server::BoundSocket::listen).transpose()?;
     let config = mesh.config();
     let mut begun = shutdown.clone();
     // Load balancers need time to notice that the gateway is no longer ready.
@@ -262,6 +273,14 @@ async fn serve(
         metrics,
         draining: shutdown.clone(),
     };
+    if let Some(listener) = for_backends {
+        let serving = server::Parts {
+            routes: Arc::new(serving.routes.for_backends()),
+            tls: None,
+            ..serving.clone()
+        };
+        tasks.spawn(server::run(listener, serving, stopping.clone()));
+    }
     tasks.spawn(server::run(listener, serving, stopping));
     tracing::info!(gateway = %config.gateway.id, incarnation = config.gateway.incarnation.0, "gateway serves");
     ready.send_replace(true);

@@ -273,8 +273,13 @@ impl Mesh {
         workers: &[Mailbox],
     ) -> Result<(), Error> {
         self.output.set_format(self.edge.format());
-        let active_channels = &self.output.metrics.subscriptions.active_channels;
-        active_channels.set(self.edge.active_channels() as i64);
+        let subscriptions = &self.output.metrics.subscriptions;
+        subscriptions
+            .active_channels
+            .set(self.edge.active_channels() as i64);
+        subscriptions
+            .users
+            .store(self.edge.users(), std::sync::atomic::Ordering::Relaxed);
         self.shortcut.begin_round(Timestamp::now(), effects.len());
         for effect in effects.drain(..) {
             match effect {

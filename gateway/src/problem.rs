@@ -60,7 +60,7 @@ impl Problem {
     pub(crate) fn of_owner(code: ErrorCode) -> Self {
         let message = match code {
             ErrorCode::UpgradePending => {
-                "this needs format 2; when all processes run this version, run `dunlin upgrade --finish`"
+                "this needs a later format; when all processes run this version, run `dunlin upgrade --finish`"
             }
             ErrorCode::Overloaded => "the owner of the channel or this gateway has no room now",
             _ => "the owner of the channel did not answer",

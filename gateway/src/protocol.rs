@@ -23,6 +23,7 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::body::Body;
+use axum::http::Uri;
 use axum::http::request::Parts;
 use axum::response::Response;
 use futures_util::future::BoxFuture;
@@ -33,6 +34,7 @@ use crate::context::{Context, Slot};
 use crate::core::broadcast::Broadcast;
 use crate::core::worker::Count;
 use crate::core::workers::Workers;
+use crate::problem::Problem;
 use crate::worker::Mailbox;
 pub(crate) use pusher::prime_metrics;
 
@@ -40,6 +42,11 @@ pub(crate) use pusher::prime_metrics;
 pub(crate) trait Frontend: fmt::Debug + Send + Sync {
     /// Its routes at the client address. At most one protocol of a gateway has a fallback.
     fn routes(self: Arc<Self>, context: &Context) -> Router<Context>;
+
+    /// Gives a request the usual path of its route. Returns whether that is only for backends.
+    fn resolve_path(&self, _context: &Context, _uri: &mut Uri) -> Result<bool, Problem> {
+        Ok(false)
+    }
 
     /// Answers a frequent request without the router, which allocates and clones for each layer.
     /// `None` leaves the request, with its body, to the router.

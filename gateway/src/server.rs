@@ -62,6 +62,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 const LAST_PREFACE_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The parts that a server is made of.
+#[derive(Clone)]
 pub(crate) struct Parts {
     pub(crate) routes: Arc<Routes>,
     pub(crate) workers: Vec<worker::Handle>,

@@ -181,6 +181,18 @@ pub const PAYLOAD_BYTES_DEFAULT: usize = 100 * 1_024;
 pub const PAYLOAD_BYTES_LIMIT: usize = 400 * 1_024;
 
 impl App {
+    /// What its operator has probably not meant.
+    pub fn warnings(&self) -> Vec<String> {
+        let mut warnings = issuer::collisions(&self.issuers);
+        if let Some(own) = &self.centrifuge {
+            let refuses_pages = own.needs_listed_origins() && self.allows_any_origin();
+            warnings.extend(refuses_pages.then(|| centrifuge::ORIGINS_NOT_LISTED.into()));
+            warnings
+                .extend((own.api == centrifuge::Api::Open).then(|| centrifuge::API_IS_OPEN.into()));
+        }
+        warnings
+    }
+
     /// An app with default limits.
     pub fn new(id: AppId, key: &str, secret: &str) -> Self {
         Self {

@@ -198,6 +198,11 @@ impl ChannelName {
         self.0.strip_prefix(USER)
     }
 
+    /// Whether it is the channel of a user, and not of a session.
+    pub fn is_of_user(&self) -> bool {
+        self.user().is_some_and(|id| !id.starts_with(SESSION))
+    }
+
     /// The name for logs, and for operators who may not read contents.
     pub fn without_user(&self) -> &str {
         without_user(&self.0)

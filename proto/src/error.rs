@@ -96,7 +96,7 @@ error_codes! {
     Unavailable = "unavailable", 503, "Try again after the time in Retry-After.";
     /// The key that has signed the token is not known yet, because the keys of its issuer could not be fetched.
     KeysUnavailable = "keys_unavailable", 503, "Try again after the time in Retry-After. If it lasts, see `dunlin status`.";
-    /// The request needs format 2, and the cluster has format 1. Nothing was published.
+    /// The request needs a later format than the cluster has. Nothing was published.
     UpgradePending = "upgrade_pending", 409, "When all processes run this version, run `dunlin upgrade --finish`.";
     /// The channel's owner did not answer in time. The publication may or may not be in the channel.
     UnknownOutcome = "unknown_outcome", 503, "Try again with the same Idempotency-Key. Without one, try again only if a duplicate does no harm.";

@@ -15,8 +15,10 @@ pub enum Format {
     /// The format of a process that reports none.
     #[default]
     One = 1,
-    /// The format of new clusters.
+    /// The format of version 0.2.0.
     Two = 2,
+    /// The format of new clusters.
+    Three = 3,
 }
 
 /// A number that is no format of this version.
@@ -26,7 +28,7 @@ pub struct UnknownFormat(pub u8);
 
 impl Format {
     /// The highest format that this version reads.
-    pub const LATEST: Self = Self::Two;
+    pub const LATEST: Self = Self::Three;
 
     /// Whether this is format 1, in which fields of later formats are left out.
     pub fn is_one(&self) -> bool {
@@ -47,6 +49,7 @@ impl TryFrom<u8> for Format {
         match number {
             1 => Ok(Self::One),
             2 => Ok(Self::Two),
+            3 => Ok(Self::Three),
             _ => Err(UnknownFormat(number)),
         }
     }

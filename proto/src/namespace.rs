@@ -14,6 +14,9 @@ pub struct HistoryLimits {
     pub publications: u32,
     /// Age of a publication.
     pub age: Duration,
+    /// Whether all publications have the age of the latest one. Only nodes need it, so it is not sent.
+    #[serde(skip)]
+    pub ages_from_latest: bool,
     /// Size of the history in bytes.
     pub bytes: u32,
 }
@@ -23,6 +26,7 @@ impl Default for HistoryLimits {
         Self {
             publications: 256,
             age: Duration::from_secs(300),
+            ages_from_latest: false,
             bytes: 256 * 1_024,
         }
     }
@@ -117,6 +121,7 @@ static MASTODON: Namespace = Namespace {
     history: HistoryLimits {
         publications: 0,
         age: Duration::ZERO,
+        ages_from_latest: false,
         bytes: 0,
     },
     standby: Standby::Prefer,

@@ -41,7 +41,9 @@ impl std::ops::Add<Duration> for Timestamp {
 
 /// Microseconds since 1970 by the wall clock, for signatures, tokens and latency metrics.
 /// No safety rule depends on it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
 pub struct UnixTime(pub u64);
 
 /// The error of [`UnixTime::now`] in microseconds, for tests.

@@ -116,7 +116,7 @@ describe("over time", { concurrency: true }, () => {
   test("an expiry closes with 4200, unless the client has refreshed or has a signature", async (t) => {
     const [user, channel] = [channelName(), channelName("private-")];
     const [subscriber, signedIn, signed, clock] = await Promise.all([1, 2, 3, 4].map(() => connect(t)));
-    const exp = now() + 10;
+    const exp = now() + 14;
     let token = await ofUser(user, { exp });
     const [refreshing, returning] = [1, 2].map(() => pusherClient(t, tokenOptions(async () => token)).client);
     new Function("pusher", "token", documented("js", "tokens")[1])(refreshing, () => ofUser(user));
@@ -131,7 +131,8 @@ describe("over time", { concurrency: true }, () => {
     for (const client of [subscriber, signedIn]) {
       assert.equal((await client.closed(PATIENCE_MS)).code, 4200);
       assert.ok(Date.now() > exp * 1000 - 500, "closed early");
-      assert.deepEqual(client.frames.items.filter(({ event }) => event === "dunlin:token_expiring").map(({ data }) => JSON.parse(data)), [{ exp }]);
+      // The second warning is for libraries that return their stored token until shortly before its end.
+      assert.deepEqual(client.frames.items.filter(({ event }) => event === "dunlin:token_expiring").map(({ data }) => JSON.parse(data)), [{ exp }, { exp }]);
     }
     await Promise.all([returned, clock.closed()]);
     await Promise.all([bound(refreshing, "e"), bound(returning, "e"), signed.frame("e"), backend.trigger(channel, "e", "x")]);

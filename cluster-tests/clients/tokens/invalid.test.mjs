@@ -23,15 +23,6 @@ function assemble({ header, claims = valid, signature = by(curve) } = {}) {
 
 const changed = (claims) => assemble({ claims: { ...valid, ...claims } });
 
-function ofLength(length) {
-  for (let size = 5850; size < 6000; size++) {
-    const tokens = ["", "x"].map((x) => assemble({ header: { x }, claims: { ...valid, x: "x".repeat(size) } }));
-    const token = tokens.find((one) => one.length === length);
-    if (token) return token;
-  }
-  assert.fail(`no token has ${length} bytes`);
-}
-
 function invalidTokens(unusedUrl) {
   const token = assemble();
   const unsigned = token.slice(0, token.lastIndexOf("."));
@@ -63,7 +54,6 @@ function invalidTokens(unusedUrl) {
     "an expired token of the app": appToken({ exp: now() - 1, sub: "42", subscribe: ["*"] }),
     "nbf ahead": changed({ nbf: now() + 500 }),
     ...each("twice", ['"sub":"43"', '"\\u0073ub":"43"', '"exp":1'], (member) => assemble({ claims: extended(valid, member) })),
-    "8193 bytes": ofLength(8193),
   };
 }
 
@@ -82,7 +72,7 @@ test("invalid tokens are refused everywhere, and no token is repeated", async (t
   const issuers = [{ ...ISSUER, user: "{sub}", jwks_url: keys.url }, { ...ISSUER, user: "b-{sub}", issuer: "b", public_key: stranger.pem }];
   const more = '[apps.centrifuge]\nconnect_timeout_s = 60\n[[apps]]\nid = "other"\nkey = "other-key"\nsecret = "other-secret"';
   const server = await dunlin(t, config(...issuers, more), { RUST_LOG: "trace" });
-  const [tokens, said] = [[assemble(), ofLength(8192)], []];
+  const [tokens, said] = [[assemble(), changed({ x: "x".repeat(9_000) })], []];
   for (const token of tokens) {
     said.push(await expectAll(200, routes(t, server, token)));
     assert.match(await centrifuge(server, token), /"client"/);

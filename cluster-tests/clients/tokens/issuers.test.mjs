@@ -1,10 +1,11 @@
-// Valid tokens of issuers: each kind of key, a real OpenID provider, and fixtures of six others.
+// Valid tokens of issuers: each kind of key, a real OpenID provider, and fixtures of seven others.
 
 import assert from "node:assert/strict";
+import { randomUUID } from "node:crypto";
 import Provider from "oidc-provider";
 import { documented, publisher, pusherClient, subscribe } from "../support.mjs";
 import { eventually } from "../wait.mjs";
-import { CHANNEL, CLAIMS, ISSUER, PATIENCE_MS, config, connect, dunlin, expectAll, keyServer, listen, newKey, routes, signer, test, tokenOptions } from "./support.mjs";
+import { CHANNEL, CLAIMS, ISSUER, PATIENCE_MS, config, connect, dunlin, expectAll, keyServer, listen, newKey, now, routes, signer, test, tokenOptions } from "./support.mjs";
 
 test("each algorithm works on every route, from a key set and from the configuration", async (t) => {
   const keys = ["RS256", "ES256", "ES384", "EdDSA", "Ed25519"].map((alg) => newKey(alg));
@@ -75,6 +76,10 @@ const FIXTURES = {
     alg: "ES256",
     firstKey: { key_ops: ["verify"], ext: true },
   },
+  Clerk: {
+    claims: { iss: "https://FRONTEND_API", sub: "42", sid: "session", v: 2, o: { id: "red", rol: "admin" } },
+    foreign: { iss: "https://OTHER" },
+  },
   Firebase: {
     claims: { iss: "https://securetoken.google.com/PROJECT", sub: "42", aud: "PROJECT", team: "red", firebase: { sign_in_provider: "password" } },
     foreign: { iss: "https://securetoken.google.com/OTHER", aud: "OTHER" },
@@ -95,6 +100,23 @@ for (const [name, { claims, foreign, alg = "RS256", firstKey, secondKey, user = 
     await expectAll(401, routes(t, server, await key.sign(foreign), channel));
   });
 }
+
+test("an issuer serves several clients, with large tokens and a clock that is ahead", async (t) => {
+  const key = newKey();
+  const server = await dunlin(t, config({ ...ISSUER, audience: ["web", "mobile"], public_key: key.pem, subscribe: [...ISSUER.subscribe, "org:{org}:*"] }));
+  const groups = Array.from({ length: 200 }, randomUUID);
+  for (const claims of [{ aud: "web" }, { aud: ["other", "mobile"] }, { aud: "web", groups }, { aud: "web", nbf: now() + 30 }]) await expectAll(200, routes(t, server, await key.sign(claims)));
+  for (const claims of [{ aud: "other" }, { aud: "web", nbf: now() + 300 }]) await expectAll(401, routes(t, server, await key.sign(claims)));
+});
+
+test("a stored app gets the settings of format 3 when the upgrade is finished", async (t) => {
+  const server = await dunlin(t, config(), { DUNLIN_TEST_FORMAT: "1" });
+  const issuers = [{ ...ISSUER, audience: ["web", "mobile"], secret: "shared" }];
+  const create = () => server.command("apps", "add", "stored", `issuers=${JSON.stringify(issuers)}`, 'centrifuge={"api_key":"of-the-api"}');
+  assert.match((await create()).stderr, /a list in audience of a stored app needs format 3/);
+  await eventually("the upgrade", async () => (await server.command("upgrade", "--finish", "--yes")).code === 0);
+  await eventually("the app", async () => (await create()).code === 0);
+});
 
 const becomes = (status, all) => eventually(`status ${status}`, async () => (await all.history())[0] === status, { ms: PATIENCE_MS });
 

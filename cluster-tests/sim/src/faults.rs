@@ -106,7 +106,7 @@ pub enum Fault {
     Compaction(u8),
     /// Another app publishes more than the nodes can keep.
     Flood,
-    /// An operator finishes the upgrade to format 2.
+    /// An operator finishes the upgrade to the latest format.
     Upgrade,
     /// The wall clock of a node is set ahead by an hour.
     ClockSet(u8),

@@ -245,7 +245,9 @@ async fn a_pusher_client_that_opts_in_knows_positions_and_resumes() -> Result<()
 /// one request.
 #[tokio::test]
 async fn many_returning_clients_cost_the_owner_one_request() -> Result<()> {
-    let server = Dev::start().await?;
+    // With the server API of Centrifuge, a gateway also reports its numbers of subscribers.
+    let app = "[[apps]]\nid = 'app-id'\nkey = 'app-key'\nsecret = 'app-secret'";
+    let server = Dev::start_configured(app, &[]).await?;
     let mut first = EventStream::open(&server, "channel=a", "").await?;
     let texts: Vec<String> = (1..=40).map(|n| n.to_string()).collect();
     let texts: Vec<&str> = texts.iter().map(String::as_str).collect();

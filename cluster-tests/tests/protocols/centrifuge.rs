@@ -48,6 +48,21 @@ async fn no_client_gets_more_than_it_is_granted() -> Result<()> {
 }
 
 #[tokio::test]
+async fn nothing_is_lost_after_the_api_has_subscribed_a_user() -> Result<()> {
+    against_dunlin("centrifuge/ordered.test.mjs").await
+}
+
+#[tokio::test]
+async fn imported_settings_work_as_in_centrifugo() -> Result<()> {
+    crate::protocols::token_clients::with_own_servers("centrifuge/imported.test.mjs").await
+}
+
+#[tokio::test]
+async fn only_the_listed_answers_differ_from_centrifugo() -> Result<()> {
+    crate::protocols::token_clients::with_own_servers("centrifuge/comparison.test.mjs").await
+}
+
+#[tokio::test]
 async fn a_durable_restart_costs_no_publication_and_no_subscription() -> Result<()> {
     crate::protocols::token_clients::with_own_servers("centrifuge/restart.test.mjs").await
 }

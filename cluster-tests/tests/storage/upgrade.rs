@@ -18,7 +18,7 @@ use tokio::process::Command;
 const DURABLE: &str = "durable = true\n";
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
 
-const LATEST: u8 = 2;
+const LATEST: u8 = 3;
 
 /// The format with which a release begins a cluster or a data directory.
 pub(super) fn format_of(version: &str) -> u8 {
@@ -61,7 +61,7 @@ pub(super) async fn finishes(admin: &str) {
         let ended = run(["upgrade", "--finish", "--yes", "--admin", admin])
             .await
             .ok()?;
-        ended.stdout.contains("The format is 2.").then_some(())
+        ended.stdout.contains("The format is 3.").then_some(())
     })
     .await;
 }
@@ -91,14 +91,14 @@ fn with_binary(binary: &Path, command: &Command) -> Command {
 }
 
 #[tokio::test]
-async fn new_clusters_and_servers_begin_with_format_2() -> Result<()> {
+async fn new_clusters_and_servers_begin_with_the_latest_format() -> Result<()> {
     let cluster = Cluster::start().await?;
-    all_have_format(&cluster, 2).await;
+    all_have_format(&cluster, LATEST).await;
     let place = Single::new()?;
     for server in [place.start("").await?, Dev::start().await?] {
-        has_format(&server.admin, 2).await;
+        has_format(&server.admin, LATEST).await;
         let again = finish(&server.admin, "").await?;
-        assert!(again.stdout.contains("The format is 2."), "{again:?}");
+        assert!(again.stdout.contains("The format is 3."), "{again:?}");
     }
     Ok(())
 }
@@ -134,7 +134,7 @@ async fn a_data_directory_keeps_its_format_until_the_upgrade_is_finished() -> Re
     let after = AbsentClient::from(&place.clients, "after").await?;
     server.kill().await?;
     let server = place.start(DURABLE).await?;
-    has_format(&server.admin, 2).await;
+    has_format(&server.admin, LATEST).await;
     assert!(before.resumes(&place.clients).await? && after.resumes(&place.clients).await?);
     Ok(())
 }
@@ -168,7 +168,7 @@ async fn a_cluster_takes_the_format_of_its_server_and_waits_for_absent_members()
     cluster.ready().await;
     all_have_format(&cluster, 1).await;
     finishes(&cluster.node("n2").admin).await;
-    all_have_format(&cluster, 2).await;
+    all_have_format(&cluster, LATEST).await;
     Ok(())
 }
 
@@ -224,7 +224,7 @@ async fn a_cluster_of_the_earlier_version_is_upgraded_under_load() -> Result<()>
     cluster.add_gateway("g2", &[]).await?;
     cluster.ready().await;
     finishes(&cluster.node("n3").admin).await;
-    all_have_format(&cluster, 2).await;
+    all_have_format(&cluster, LATEST).await;
     cluster.protected().await;
     pin(&cluster, "n3", "1").await;
     cluster.protected().await;
@@ -240,14 +240,14 @@ async fn a_cluster_of_the_earlier_version_is_upgraded_under_load() -> Result<()>
 async fn refuses_earlier_processes(mut cluster: Cluster, older: &Path) -> Result<()> {
     cluster.binary = older.into();
     cluster.kill_node("n3").await?;
-    for (name, why) in [("n3", "has format 2"), ("n4", "it uses version 2")] {
+    for (name, why) in [("n3", "has format 3"), ("n4", "it uses version 3")] {
         let refused = run_command(cluster.node_command(name, &[]).await?, "").await?;
         assert!(refused.stderr.contains(why), "{refused:?}");
     }
     cluster.add_gateway("g3", &[]).await?;
     let gateway = cluster.gateway("g3");
     eventually("the gateway names the version", async || {
-        gateway.log().contains("wire version 2").then_some(())
+        gateway.log().contains("wire version 3").then_some(())
     })
     .await;
     assert_eq!(is_ready(&gateway.admin).await, None);

@@ -151,23 +151,15 @@ fn prepare(
     {
         return Err((409, format!("app {} has this key already", other.id)));
     }
-    if let Some(key) = app.as_ref().and_then(AppConfig::key_of_format_2)
-        && admin.format().is_one()
+    if let Some((format, key)) = app.as_ref().and_then(AppConfig::needed_format)
+        && admin.format() < format
     {
         let code = ErrorCode::UpgradePending;
         let why = format!(
-            "{code}: {key} of a stored app needs format 2. {}",
+            "{code}: {key} of a stored app needs format {format}. {}",
             code.remedy()
         );
         return Err((code.http_status(), why));
-    }
-    if let Some(key) = app.as_ref().and_then(AppConfig::unstorable_key) {
-        return Err((
-            400,
-            format!(
-                "a stored app cannot have {key}, because gateways of 0.2.0 would reject it; define this app in the configuration file"
-            ),
-        ));
     }
     let store = |entry: &mut Entry| {
         entry.settings = settings.map(|settings| settings.to_string().as_str().into());

@@ -138,7 +138,7 @@ impl Follower {
             needs_apps: !clients.mastodon,
         };
         let first = follower.combine();
-        warn_about_issuers(&Apps::default(), &first);
+        warn_about_changes(&Apps::default(), &first);
         follower.apps.send_replace(Arc::new(first));
         follower
     }
@@ -257,7 +257,7 @@ known.cloned()
             tracing::info!("changes of apps: {changes}");
         }
         if *old != new {
-            warn_about_issuers(&old, &new);
+            warn_about_changes(&old, &new);
             served.metrics.add_apps(&new);
             self.apps.send_replace(Arc::new(new));
         }
@@ -366,14 +366,14 @@ pub fn list<const N: usize>(sources: [(&'static str, &[AppConfig]); N]) -> Vec<L
     listed
 }
 
-/// Warns when an app gets issuers that could mix up their subjects.
-fn warn_about_issuers(old: &Apps, new: &Apps) {
-    for app in new.iter().filter(|app| app.issuers.len() > 1) {
-        if old
-            .by_id(app.id.as_str())
-            .is_none_or(|known| known.issuers != app.issuers)
-        {
-            for warning in proto::app::issuer::collisions(&app.issuers) {
+/// Warns when an app gets settings that are valid, and probably not meant.
+fn warn_about_changes(old: &Apps, new: &Apps) {
+    for app in new.iter() {
+        let warnings = app.warnings();
+        let known = old.by_id(app.id.as_str()).filter(|_| !warnings.is_empty());
+        let known = known.map(|known| known.warnings()).unwrap_or_default();
+        for warning in warnings {
+            if !known.contains(&warning) {
                 tracing::warn!(app = %app.id, "{warning}");
             }
         }

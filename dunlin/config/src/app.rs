@@ -10,6 +10,7 @@ use proto::app::{
     App, Bounds, CLIENT_EVENTS_PER_S_DEFAULT, PAYLOAD_BYTES_DEFAULT, PAYLOAD_BYTES_LIMIT, Secret,
 };
 use proto::catalog::Catalog;
+use proto::format::Format;
 use proto::id::AppId;
 use proto::presence::USERS_MAX;
 use proto::webhook::{HiddenText, Kind, Webhooks};
@@ -256,16 +257,14 @@ impl AppConfig {
         })
     }
 
-    /// A key that gateways of format 1 reject, if it has one.
-    pub fn key_of_format_2(&self) -> Option<&'static str> {
+    /// The format that a stored app needs, and the key that the gateways of earlier ones would reject.
+    pub fn needed_format(&self) -> Option<(Format, &'static str)> {
+        let of_third = (self.members_are_users.then_some("members_are_users"))
+            .or_else(|| self.issuers.iter().find_map(IssuerConfig::key_of_format_3))
+            .or_else(|| self.centrifuge.as_ref()?.key_of_format_3());
         let issuers = (!self.issuers.is_empty()).then_some("issuers");
-        issuers.or(self.centrifuge.as_ref().map(|_| "centrifuge"))
-    }
-
-    /// A key that a stored app cannot have, because gateways of 0.2.0 would reject the app.
-    pub fn unstorable_key(&self) -> Option<&'static str> {
-        let own = self.members_are_users.then_some("members_are_users");
-        own.or_else(|| self.centrifuge.as_ref()?.unstorable_key())
+        let of_second = issuers.or(self.centrifuge.as_ref().map(|_| "centrifuge"));
+        (of_third.map(|key| (Format::Three, key))).or(of_second.map(|key| (Format::Two, key)))
     }
 
     /// Whether it has the Centrifuge settings of `dunlin dev`, whose secrets everybody knows.

@@ -11,7 +11,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proto::app::Secret;
-use proto::app::centrifuge::{ANY_NAMESPACE, Anonymous, Options, Proxy, Settings};
+use proto::app::centrifuge::{
+    ANY_NAMESPACE, Anonymous, Api, Options, PATHS, Proxy, Settings, is_credential,
+};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -30,12 +32,29 @@ pub(crate) struct CentrifugeConfig {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]
     api_key: Option<MaskedSecret>,
+    /// Whether everybody who reaches the server API may use it, without a key. Give it an `api_listen` that only backends reach.
+    #[serde(
+        deserialize_with = "written::boolean",
+        default,
+        skip_serializing_if = "std::ops::Not::not"
+    )]
+    api_without_key: bool,
     /// Whether errors of the server API have an HTTP status other than 200.
     #[serde(deserialize_with = "written::boolean", default)]
     api_errors_as_status: bool,
     /// Whether this app also has the paths without `/app/KEY`. The only app with this table has them anyway.
     #[serde(deserialize_with = "written::boolean", default)]
     pub(super) bare_paths: bool,
+    /// Paths that replace those without `/app/KEY`, such as `{ websocket = "/ws", api = "/internal/api" }`. The names are `api`, `emulation` and those of the transports. Needs `bare_paths`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    paths: BTreeMap<String, String>,
+    /// Whether the backend checks the header `Origin`, which its proxies must get. Then `allowed_origins = ["*"]` also admits pages whose `Cookie` or `Authorization` goes to a proxy.
+    #[serde(
+        deserialize_with = "written::boolean",
+        default,
+        skip_serializing_if = "std::ops::Not::not"
+    )]
+    backend_checks_origin: bool,
     /// When a client may connect without a user: `never`, `with_token` or `always`.
     #[serde(deserialize_with = "written::word", default)]
     anonymous: AnonymousConfig,
@@ -144,9 +163,22 @@ impl CentrifugeConfig {
     }
 
     /// A key that gateways of 0.2.0 reject, if it has one.
-    pub(super) fn unstorable_key(&self) -> Option<&'static str> {
-        let concurrency = self.client_concurrency.map(|_| "client_concurrency");
-        concurrency.or(self.refresh_outage_s.map(|_| "refresh_outage_s"))
+    pub(super) fn key_of_format_3(&self) -> Option<&'static str> {
+        let mut tokens = self.tokens.iter().chain(&self.subscription_tokens);
+        let keys = [
+            ("client_concurrency", self.client_concurrency.is_some()),
+            ("refresh_outage_s", self.refresh_outage_s.is_some()),
+            ("api_without_key", self.api_without_key),
+            ("paths", !self.paths.is_empty()),
+            ("backend_checks_origin", self.backend_checks_origin),
+            ("direct", self.proxies.values().any(|proxy| proxy.direct)),
+            (
+                "a list in audience",
+                tokens.any(CentrifugeTokens::lists_audiences),
+            ),
+        ];
+        keys.into_iter()
+            .find_map(|(key, is_set)| is_set.then_some(key))
     }
 
     /// Refuses a secret of the app as a secret of these tokens.
@@ -218,14 +250,29 @@ impl CentrifugeConfig {
             keys.map_err(within(key.into()))
         };
         let tokens = keys("tokens", &self.tokens)?.unwrap_or_default();
+        let lacks_origin = |proxy: &&Arc<Proxy>| {
+            let headers = &proxy.http_headers;
+            headers.iter().any(|name| is_credential(name))
+                && !headers.iter().any(|name| name == "origin")
+        };
+        if let Some(proxy) = proxies
+            .0
+            .values()
+            .find(lacks_origin)
+            .filter(|_| self.backend_checks_origin)
+        {
+            let why = format!(
+                "the proxy {} gets the credentials of browsers, so its http_headers need Origin",
+                proxy.name
+            );
+            return Err(("backend_checks_origin".into(), why));
+        }
         let seconds = |secs: u32| Duration::from_secs(secs.into());
         let namespaces = self.namespaces(&proxies)?;
         Ok(Settings {
-            api_key: self
-                .api_key
-                .clone()
-                .map(|key| key.0)
-                .filter(|key| !key.expose().is_empty()),
+            api: self.api()?,
+            paths: self.paths()?,
+            backend_checks_origin: self.backend_checks_origin,
             api_errors_as_status: self.api_errors_as_status,
             bare_paths: self.bare_paths,
             anonymous: match self.anonymous {
@@ -257,6 +304,62 @@ impl CentrifugeConfig {
                 .collect(),
             namespaces,
         })
+    }
+
+    fn api(&self) -> Result<Api, Invalid> {
+        let key = self
+            .api_key
+            .clone()
+            .filter(|key| !key.0.expose().is_empty());
+        match (key, self.api_without_key) {
+            (None, false) => Ok(Api::Off),
+            (None, true) => Ok(Api::Open),
+            (Some(key), false) => Ok(Api::WithKey(key.0)),
+            (Some(_), true) => Err((
+                "api_without_key".into(),
+                "set this or api_key, not both".into(),
+            )),
+        }
+    }
+
+    /// In the order of [`PATHS`].
+    fn paths(&self) -> Result<Vec<(&'static str, String)>, Invalid> {
+        let name_of = |usual: &'static str| usual.rsplit('/').next().unwrap_or_default();
+        let path_of = |usual| self.paths.get(name_of(usual)).map_or(usual, String::as_str);
+        for (name, path) in &self.paths {
+            let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/-._~".contains(&byte);
+            let is_taken = ["/app/", "/apps/", "/health/", "/ready/"]
+                .iter()
+                .any(|own| format!("{path}/").starts_with(own));
+            let why = if !PATHS.map(name_of).contains(&name.as_str()) {
+                format!(
+                    "expected one of the names {}",
+                    PATHS.map(name_of).join(", ")
+                )
+            } else if !self.bare_paths {
+                "needs bare_paths = true".into()
+            } else if !path.starts_with('/')
+                || path.ends_with('/') && (path != "/" || name == "api")
+                || !path.bytes().all(is_plain)
+            {
+                "expected a path such as /realtime/ws, without a final slash".into()
+            } else if is_taken
+                || PATHS
+                    .into_iter()
+                    .filter(|usual| path_of(usual) == path)
+                    .count()
+                    > 1
+            {
+                "something else is served at this path".into()
+            } else {
+                continue;
+            };
+            return Err((format!("paths.{name}"), why));
+        }
+        let moved = PATHS.into_iter().filter(|usual| path_of(usual) != *usual);
+        Ok(moved
+            .map(|usual| (usual, path_of(usual).to_owned()))
+            .collect())
     }
 
     fn namespaces(&self, proxies: &Proxies) -> Result<BTreeMap<String, Options>, Invalid> {

@@ -16,7 +16,7 @@ use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use toml::Spanned;
-use toml::de::DeTable;
+use toml::de::{DeTable, DeValue};
 
 use super::address::LISTEN;
 use super::app::AppConfig;
@@ -144,6 +144,9 @@ pub(crate) struct NamespaceConfig {
     /// Seconds for which publications stay in the history.
     #[serde(deserialize_with = "written::seconds", default = "history_age")]
     pub(crate) history_age_s: u64,
+    /// From when `history_age_s` counts: for `each` publication, or for all from the `latest`, as in Centrifugo. A channel then keeps a whole streamed answer until it has been quiet for that long.
+    #[serde(deserialize_with = "written::word", default)]
+    pub(crate) history_age_from: AgeConfig,
     /// Maximum bytes in the history of a channel.
     #[serde(deserialize_with = "written::bytes", default = "history_bytes")]
     pub(crate) history_bytes: u32,
@@ -172,6 +175,15 @@ pub(crate) struct NamespaceConfig {
     /// Give all gateways the same value.
     #[serde(deserialize_with = "written::word", default)]
     pub(crate) client_history: ClientHistoryConfig,
+}
+
+/// From when the age of a history counts.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum AgeConfig {
+    #[default]
+    Each,
+    Latest,
 }
 
 /// What clients may get of the history.
@@ -302,7 +314,8 @@ _ if text.trim_start().starts_with('{') => Exit::Config.because(format!("{shown}
             return Err(first);
         }
         let contradiction = |(needle, message): Contradiction| Problem {
-            line: find_line(text, &needle)
+            line: line_of_key(text, table.get_ref(), &message)
+                .or_else(|| find_line(text, &needle))
                 .or_else(|| find_line(text, &needle.replace(" = ", "=").replace(" =", "="))),
             message,
         };
@@ -505,6 +518,7 @@ impl NamespaceConfig {
             history: HistoryLimits {
                 publications: self.history_publications,
                 age: Duration::from_secs(self.history_age_s),
+                ages_from_latest: self.history_age_from == AgeConfig::Latest,
                 bytes: self.history_bytes,
             },
             standby: match (self.ack, self.standby) {
@@ -625,6 +639,20 @@ fn line_of(text: &str, at: usize) -> usize {
         .filter(|byte| **byte == b'\n')
         .count()
         + 1
+}
+
+/// The line of the key with whose path a message begins, such as `apps[0].issuers[1].user`.
+fn line_of_key(text: &str, table: &DeTable<'_>, message: &str) -> Option<usize> {
+    let (path, _) = message
+        .split_once(": ")
+        .filter(|(path, _)| !path.ends_with(']'))?;
+    let mut parts = path.split(['.', '[', ']']).filter(|part| !part.is_empty());
+    let first = table.get(parts.next()?)?;
+    let value = parts.try_fold(first, |value, part| match value.get_ref() {
+        DeValue::Array(items) => items.get(part.parse::<usize>().ok()?),
+        other => other.as_table()?.get(part),
+    })?;
+    Some(line_of(text, value.span().start))
 }
 
 /// The last line with a text, because the second of two equal values is the error.

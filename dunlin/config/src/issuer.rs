@@ -7,7 +7,8 @@ use gateway::tokens::pem;
 use proto::app::issuer::{ISSUERS_MAX, Issuer, Key, Keys};
 use proto::app::template::Template;
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::de::Error;
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
 use super::app::MaskedSecret;
@@ -40,13 +41,21 @@ pub(crate) struct IssuerConfig {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]
     secret: Option<MaskedSecret>,
-    /// The value that `audience_claim` must have or list. Required with `jwks_url`, because a provider signs the tokens of many applications with the same keys.
+    /// The value that `audience_claim` must have or list, or a list of such values, such as the ids of a web and a mobile client. Required with `jwks_url`, because a provider signs the tokens of many applications with the same keys.
     #[serde(
-        deserialize_with = "written::optional",
+        deserialize_with = "audiences",
         default,
         skip_serializing_if = "Option::is_none"
     )]
-    audience: Option<String>,
+    #[schemars(with = "Option<String>")]
+    audience: Option<Audiences>,
+    /// Whether tokens need no `audience`. Set it only if the issuer serves this application alone.
+    #[serde(
+        deserialize_with = "written::boolean",
+        default,
+        skip_serializing_if = "std::ops::Not::not"
+    )]
+    any_audience: bool,
     /// The claim that names the audience.
     #[serde(deserialize_with = "written::text", default = "audience_claim")]
     audience_claim: String,
@@ -78,6 +87,23 @@ pub(crate) struct IssuerConfig {
     trust_patterns: bool,
 }
 
+/// One value, or a list of them. A value can contain commas.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+#[serde(untagged)]
+pub(super) enum Audiences {
+    One(String),
+    Several(Vec<String>),
+}
+
+impl Audiences {
+    pub(super) fn values(&self) -> Vec<String> {
+        match self {
+            Self::One(value) => vec![value.clone()],
+            Self::Several(values) => values.clone(),
+        }
+    }
+}
+
 /// A key with an invalid value, and why.
 type Invalid = (&'static str, String);
 
@@ -104,6 +130,31 @@ pub(super) fn issuers(configured: &[IssuerConfig]) -> Result<Vec<Issuer>, Invali
 }
 
 impl IssuerConfig {
+    /// A key whose value gateways of 0.2.0 reject, if it has one.
+    pub(super) fn key_of_format_3(&self) -> Option<&'static str> {
+        let has_colon = |texts: &[String]| {
+            let mut templates = texts
+                .iter()
+                .filter_map(|text| text.parse::<Template>().ok());
+            templates.any(|template| template.ends_placeholder_at_colon())
+        };
+        let keys = [
+            (
+                "a list in audience",
+                matches!(self.audience, Some(Audiences::Several(_))),
+            ),
+            ("any_audience", self.any_audience),
+            (
+                "a colon after a placeholder",
+                [&self.subscribe, &self.publish, &self.client_events]
+                    .into_iter()
+                    .any(|texts| has_colon(texts)),
+            ),
+        ];
+        keys.into_iter()
+            .find_map(|(key, is_set)| is_set.then_some(key))
+    }
+
     fn issuer(&self) -> Result<Issuer, Invalid> {
         let patterns = |key: &'static str, texts: &[String]| -> Result<Vec<Template>, Invalid> {
             let pattern = |text: &String| {
@@ -124,10 +175,14 @@ impl IssuerConfig {
             let why = "expected texts, numbers, true or false; name a nested claim as \"/a/b\"";
             return Err(("require", why.into()));
         }
+        if self.any_audience && self.audience.is_some() {
+            return Err(("any_audience", "set this or audience, not both".into()));
+        }
         Ok(Issuer {
             name: self.issuer.clone(),
             keys: self.keys()?,
-            audience: (self.audience.clone()).map(|value| (self.audience_claim.clone(), value)),
+            audience: (self.audience.as_ref())
+                .map(|all| (self.audience_claim.clone(), all.values())),
             required: self.require.clone().into_iter().collect(),
             user,
             info: self.info.clone(),
@@ -140,8 +195,8 @@ impl IssuerConfig {
 
     fn keys(&self) -> Result<Keys, Invalid> {
         match (&self.jwks_url, &self.public_key, &self.secret) {
-            (Some(_), None, None) if self.audience.is_none() => {
-                let why = "required with jwks_url; otherwise the tokens of other applications would be valid";
+            (Some(_), None, None) if self.audience.is_none() && !self.any_audience => {
+                let why = "required with jwks_url; otherwise the tokens of other applications would be valid. If the issuer serves only this one, set any_audience = true";
                 Err(("audience", why.into()))
             }
             (Some(url), None, None) => key_set(url).map(Keys::Set).map_err(|why| ("jwks_url", why)),
@@ -173,6 +228,21 @@ pub(super) fn shared(MaskedSecret(secret): &MaskedSecret) -> Result<Key, String>
             Err("this is a key in PEM, with which everybody could sign; use public_key".into())
         }
         _ => Ok(Key::Secret(secret.clone())),
+    }
+}
+
+pub(super) fn audiences<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Audiences>, D::Error> {
+    let text = |value: Value| written::optional(value).map_err(D::Error::custom);
+    match Value::deserialize(from)? {
+        Value::Array(values) => {
+            let values: Option<Vec<String>> =
+                values.into_iter().map(text).collect::<Result<_, _>>()?;
+            let values = values.filter(|values| !values.is_empty());
+            let values = values
+                .ok_or_else(|| D::Error::custom("expected at least one value, and no empty one"))?;
+            Ok(Some(Audiences::Several(values)))
+        }
+        value => Ok(text(value)?.map(Audiences::One)),
     }
 }
 

@@ -88,6 +88,13 @@ pub(crate) struct ClientKeys {
     #[serde(deserialize_with = "written::optional")]
     #[schemars(with = "Option<String>")]
     pub listen: Option<SocketAddr>,
+    /// Another address for backends, in a private network [default: not set].
+    ///
+    /// The server API of Centrifuge is then only served there. It also has the HTTP API, `/health` and `/ready`, and never TLS.
+    #[arg(long, env = "DUNLIN_API_LISTEN", value_name = "IP:PORT", value_parser = values::by(listen_address))]
+    #[serde(deserialize_with = "written::optional")]
+    #[schemars(with = "Option<String>")]
+    pub api_listen: Option<SocketAddr>,
     /// An app; replaces the apps of the configuration file.
     ///
     /// Can be repeated, or contain several apps with commas or line ends between them. They win over apps of a database or of the cluster with the same id or key. `dunlin dev` has a default app.

@@ -105,6 +105,9 @@ pub struct Server {
 pub struct Clients {
     #[schemars(with = "String")]
     pub listen: SocketAddr,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>")]
+    pub api_listen: Option<SocketAddr>,
     pub workers: u8,
     pub(crate) activity_timeout_s: u64,
     pub(crate) http_idle_timeout_s: u64,
@@ -289,6 +292,11 @@ impl Clients {
                 "listen and admin are both {listen}; use different addresses",
             ));
         }
+        let api_listen = file.clients.api_listen;
+        let is_taken = |api: SocketAddr| api.port() == 0 || [listen, server.admin].contains(&api);
+        if api_listen.is_some_and(is_taken) {
+            return Err("api_listen: expected another address than listen and admin, with a port other than 0".into());
+        }
         if file.clients.tls_cert.is_some() != file.clients.tls_key.is_some() {
             let (given, missing) = match file.clients.tls_cert {
                 Some(_) => ("tls_cert", "tls_key"),
@@ -320,6 +328,7 @@ impl Clients {
         }
         Ok(Self {
             listen,
+            api_listen,
             workers: file.server.workers.unwrap_or_default(),
             activity_timeout_s: file.clients.activity_timeout_s.unwrap_or(120),
             http_idle_timeout_s: file.clients.http_idle_timeout_s.unwrap_or(620),

@@ -35,6 +35,7 @@ fn of_nodes(entry: &NamespaceConfig) -> Vec<(&'static str, bool)> {
             history.publications != usual.publications,
         ),
         ("history_age_s", history.age != usual.age),
+        ("history_age_from", history.ages_from_latest),
         ("history_bytes", history.bytes != usual.bytes),
     ]
 }

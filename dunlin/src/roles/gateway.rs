@@ -77,6 +77,7 @@ pub(crate) async fn start<C: AppsConfig>(
         cluster: host.relay.cluster.clone(),
         gateway: options.gateway,
         listen: clients.listen,
+        api_listen: clients.api_listen,
         apps: apps.clone(),
         workers: clients.workers(),
         activity_timeout: clients.activity_timeout(),

@@ -330,8 +330,18 @@ impl Attachment {
     }
 
     /// Sets the number of subscribers of a worker.
-    pub(crate) fn set_count(&mut self, worker: WorkerId, count: u32) {
-        self.counting.get_or_insert_default().set(worker, count);
+    pub(crate) fn set_count(&mut self, worker: WorkerId, count: u32, needs_sum: bool) {
+        // The first join has stated the number of workers, which is right for most channels.
+        let stated = (self.stream.followers.count() == 1).then_some(1);
+        let counting = self
+            .counting
+            .get_or_insert_with(|| Counting::new(stated).into());
+        counting.set(worker, count, needs_sum);
+    }
+
+    /// Whether the owner should send the number of subscribers at all gateways.
+    pub(crate) fn needs_sum(&self) -> bool {
+        self.counting.as_deref().is_some_and(Counting::needs_sum)
     }
 
     /// Whether the owner has an outdated number of subscribers.

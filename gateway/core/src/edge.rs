@@ -78,7 +78,7 @@ pub use asking::PATIENCE as ASK_PATIENCE;
 pub use beats::BEAT;
 pub use continuity::ClusterChange;
 pub use effect::Effect;
-pub use input::Input;
+pub use input::{Input, WorkerCount};
 
 /// The side of a gateway that talks to nodes.
 #[derive(Debug)]
@@ -370,6 +370,11 @@ impl Edge {
     /// The number of channels with a subscriber at any worker, without the internal ones.
     pub fn active_channels(&self) -> usize {
         self.channels.active
+    }
+
+    /// The number of users that have a connection at any worker.
+    pub fn users(&self) -> usize {
+        self.channels.users
     }
 
     /// Whether a channel is followed, or was until recently.

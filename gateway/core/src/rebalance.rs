@@ -6,7 +6,7 @@
 //! | this gateway | new clients | connected clients |
 //! |---|---|---|
 //! | is full, and another has room | are sent on | |
-//! | is far above its share | every second one is sent on | some are moved, in rounds |
+//! | is far above its share | every second one is sent on, unless its library would wait | some are moved, in rounds |
 //!
 //! The *share* of a gateway is its part of all clients, in proportion to its capacity.
 //!
@@ -132,6 +132,15 @@ impl SendOn {
     }
 }
 
+/// What the library of a client does if it is sent on before it has connected.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Retry {
+    /// It tries again at once, or after a pause that the gateway chooses.
+    Promptly,
+    /// It doubles its pause each time. After a move, it could return too late for its history.
+    WithBackoff,
+}
+
 /// This gateway at one moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Own {
@@ -230,9 +239,9 @@ impl Rebalancer {
     }
 
     /// A new client has arrived. `None`: it is admitted or refused as usual.
-    pub fn arrive(&mut self, now: Timestamp, has_room: bool) -> Option<SendOn> {
+    pub fn arrive(&mut self, now: Timestamp, has_room: bool, retry: Retry) -> Option<SendOn> {
         self.arrivals += 1;
-        if self.settings.scope == Scope::None {
+        if self.settings.scope == Scope::None || has_room && retry == Retry::WithBackoff {
             return None;
         }
         if has_room {

@@ -30,12 +30,14 @@ pub use grant::Grant;
 use jwt::Jwt;
 use key_set::KeySet;
 
-/// Maximum size of a token. It is part of a request's head.
-pub const TOKEN_BYTES_MAX: usize = 8 * 1_024;
+/// Maximum size of a token: that of a client's message. The head of a request has less room.
+pub const TOKEN_BYTES_MAX: usize = 64 * 1_024;
 /// Maximum number of channel patterns in each claim.
 pub const PATTERNS_MAX: usize = 64;
-/// How many seconds the clock of the token's issuer can be ahead.
+/// How many seconds the clock of a backend that signs tokens can be ahead.
 pub const SKEW_SECS: u64 = 5;
+/// The same for an identity provider, whose clock the operator cannot set. A new token would not help.
+const ISSUER_SKEW_SECS: u64 = 60;
 
 /// Why a token was refused. No text has a part of the token.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -66,6 +68,9 @@ pub enum Error {
     /// The token has expired. Its signature holds, so it proves which user has shown it.
     #[error("the token has expired")]
     Expired(Option<Arc<str>>),
+    /// Its `nbf` lies ahead.
+    #[error("the token is not valid yet")]
+    Early,
 }
 
 /// Where a key was expected.
@@ -115,7 +120,9 @@ impl Error {
     /// The label for metrics.
     pub fn reason(&self) -> &'static str {
         match self {
-            Self::Malformed(_) | Self::WrongAlgorithm(_) | Self::WrongSignature => "bad_signature",
+            Self::Malformed(_) | Self::WrongAlgorithm(_) | Self::WrongSignature | Self::Early => {
+                "bad_signature"
+            }
             Self::Expired(_) => "expired",
             Self::UnknownIssuer => "unknown_issuer",
             Self::UnknownKey(_) => "unknown_key",

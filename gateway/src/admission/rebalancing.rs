@@ -13,7 +13,7 @@ use super::{ConnectionPermit, SharedAdmission};
 use crate::config::Config;
 use crate::core::address::Origin;
 use crate::core::admission::Refusal;
-use crate::core::rebalance::{Decision, Own, Rebalancer, SendOn};
+use crate::core::rebalance::{Decision, Own, Rebalancer, Retry, SendOn};
 
 /// Why a client gets no permit.
 #[derive(Debug, Clone, Copy)]
@@ -38,13 +38,14 @@ impl SharedAdmission {
         app: &Arc<App>,
         from: Option<IpAddr>,
         further_files: usize,
+        retry: Retry,
     ) -> Result<ConnectionPermit, Denial> {
         // Held to the end, so that no other client takes the last permit meanwhile.
         let mut rebalancer = self.rebalancer();
         if let Some(rebalancer) = &mut rebalancer {
             let mut admission = self.lock();
             let has_room = admission.has_room_for(further_files);
-            if let Some(why) = rebalancer.arrive(Timestamp::now(), has_room) {
+            if let Some(why) = rebalancer.arrive(Timestamp::now(), has_room, retry) {
                 admission.refund_attempt(from.map(Origin::of));
                 return Err(Denial::SentOn(why));
             }

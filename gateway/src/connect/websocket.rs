@@ -2,7 +2,8 @@
 //!
 //! A refused client is upgraded and then closed with a code, because a browser learns only from
 //! that code that it should not try again. A client that connects too often gets an HTTP status,
-//! which costs least.
+//! which costs least. So does one at a full gateway if its library backs off by itself: centrifuge-dart
+//! can stop for good when a WebSocket closes before its first command.
 
 use std::sync::Arc;
 
@@ -19,7 +20,7 @@ use super::{Attempt, RefusalCause};
 use crate::admission::Denial;
 use crate::core::admission::{LimitOwner, Refusal};
 use crate::core::limits::Limiter;
-use crate::core::rebalance::SendOn;
+use crate::core::rebalance::{Retry, SendOn};
 use crate::problem::Problem;
 use crate::protocol::{Close, CloseReason, Session};
 use crate::worker::Client;
@@ -46,7 +47,9 @@ pub(crate) async fn accept(
             (LimitOwner::App, Limiter::Connections) => {
                 (CloseReason::OverQuota, Problem::from(refusal).message)
             }
-            (_, Limiter::Connections) => (CloseReason::Full, Problem::from(refusal).message),
+            (_, Limiter::Connections) if attempt.retry == Retry::Promptly => {
+                (CloseReason::Full, Problem::from(refusal).message)
+            }
             _ => return too_often(&attempt, Some(app), refusal),
         },
         Err(problem) if problem.code == ErrorCode::AppDisabled => {
@@ -121,8 +124,15 @@ async fn close_with(
 
 async fn send_on(attempt: &Attempt, session: Box<dyn Session>, reason: SendOn) -> Response {
     let mut close = Close::rebalanced();
-    let Some(permit) = attempt.context.admission.permit_refused() else {
-        return Problem::new(ErrorCode::OverCapacity, close.message).into_response();
+    let is_upgraded = attempt.retry == Retry::Promptly;
+    let Some(permit) = is_upgraded
+        .then(|| attempt.context.admission.permit_refused())
+        .flatten()
+    else {
+        // On the same connection, the next attempt would reach this gateway again.
+        return Problem::new(ErrorCode::OverCapacity, close.message)
+            .closing()
+            .into_response();
     };
     if !attempt.delay(reason).await {
         // After this code, the library waits.

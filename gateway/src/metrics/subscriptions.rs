@@ -1,5 +1,6 @@
 //! Metrics of subscriptions, of their resumption, and of gaps.
 
+use std::sync::atomic::AtomicUsize;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use gateway_core::gaps::GapKind;
@@ -14,6 +15,8 @@ use super::{LiveGaps, Registrar};
 pub(crate) struct SubscriptionMetrics {
     pub(crate) current: IntGauge,
     pub(crate) active_channels: IntGauge,
+    /// The users with a connection. Only the server API of Centrifuge shows them.
+    pub(crate) users: AtomicUsize,
     accepted: IntCounter,
     pub(crate) refused: IntCounter,
     ended_by_client: IntCounter,
@@ -50,6 +53,7 @@ impl SubscriptionMetrics {
                 "dunlin_active_channels",
                 "Channels with at least one subscriber at this gateway.",
             )?,
+            users: AtomicUsize::new(0),
             accepted: subscribes.with_label_values(&["ok"]),
             refused: subscribes.with_label_values(&["refused"]),
             ended_by_client: unsubscribes.with_label_values(&["client"]),

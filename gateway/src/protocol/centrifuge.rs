@@ -4,14 +4,15 @@
 mod api;
 mod clients;
 mod owners;
+mod paths;
 
 use std::fmt;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use axum::Router;
 use axum::body::Body;
-use axum::http::Method;
 use axum::http::request::Parts;
+use axum::http::{Method, Uri};
 use axum::routing::any;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -54,6 +55,10 @@ impl fmt::Debug for CentrifugeFrontend {
 }
 
 impl Frontend for CentrifugeFrontend {
+    fn resolve_path(&self, context: &Context, uri: &mut Uri) -> Result<bool, Problem> {
+        paths::restore(context, uri).map(|()| paths::is_of_api(uri.path()))
+    }
+
     fn routes(self: Arc<Self>, context: &Context) -> Router<Context> {
         let shell = self.shell.get_or_init(|| {
             let limits = &context.config.limits;
@@ -156,6 +161,9 @@ impl Shell {
                     .await
                     .map_err(Refusal::from)?,
             ),
+            Ask::Missed(authorization, from, until) => {
+                Box::pin(owners::missed(context, authorization, (*from, *until))).await?
+            }
             Ask::Publish(authorization, content, key) => {
                 let message = Message {
                     authorization: authorization.clone(),

@@ -6,7 +6,7 @@ use std::time::Instant;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{MatchedPath, Request, State};
-use axum::http::{Method, StatusCode};
+use axum::http::{Method, StatusCode, Uri};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use hyper::body::Incoming;
@@ -22,8 +22,11 @@ use crate::protocol::Frontends;
 /// The status in the metrics if a caller has left before the response, as in nginx.
 const CALLER_LEFT: u16 = 499;
 
-/// All routes of the client address.
+/// All routes of one address.
+#[derive(Clone)]
 pub(crate) struct Routes {
+    /// Whether this is the address of the server API, and not that of clients.
+    is_for_backends: bool,
     router: Router,
     frontends: Frontends,
     context: Context,
@@ -36,15 +39,47 @@ impl Routes {
             .map(|frontend| Arc::clone(frontend).routes(&context));
         let router = routers.fold(Router::new(), Router::merge);
         Self {
+            is_for_backends: false,
             router: router.with_state(context.clone()),
             frontends,
             context,
         }
     }
 
+    /// The routes of `api_listen`.
+    pub(crate) fn for_backends(&self) -> Self {
+        Self {
+            is_for_backends: true,
+            ..self.clone()
+        }
+    }
+
+    /// Gives a request the usual path of its route, and refuses one that belongs to the other address.
+    fn resolve_path(&self, uri: &mut Uri) -> Result<(), Problem> {
+        let mut is_of_api = false;
+        for frontend in self.frontends.iter() {
+            is_of_api |= frontend.resolve_path(&self.context, uri)?;
+        }
+        let path = uri.path();
+        let is_at_both = || path.starts_with("/apps/") || ["/health", "/ready"].contains(&path);
+        let message = match (self.context.config.api_listen, self.is_for_backends) {
+            (Some(_), true) if !is_of_api && !is_at_both() => {
+                "this address is for backends; clients use the address `listen`"
+            }
+            (Some(_), false) if is_of_api => "the server API is at the address `api_listen`",
+            _ => return Ok(()),
+        };
+        Err(Problem::new(ErrorCode::UnknownRoute, message))
+    }
+
     pub(super) async fn answer(&self, request: Request<Incoming>, slot: Slot) -> Response {
         let (mut head, body) = request.into_parts();
         let mut body = Body::new(body);
+        if let Err(problem) = self.resolve_path(&mut head.uri) {
+            TimedRequest::new(&self.context.metrics, "unknown", &head.method).status =
+                Some(StatusCode::NOT_FOUND);
+            return problem.closing().into_response();
+        }
         for frontend in self.frontends.iter() {
             if let Some(answer) = frontend.answer_directly(&self.context, (&head, &slot), &mut body)
             {

@@ -220,14 +220,15 @@ fn the_format_is_in_a_snapshot_only_after_it_is_raised() {
 }
 
 #[test]
-fn both_formats_are_read_and_a_later_one_is_named() {
+fn all_formats_are_read_and_a_later_one_is_named() {
     assert_eq!(wire::encode_in(Format::One, &7), [1, 7]);
     assert_eq!(wire::encode_in(Format::Two, &7), [2, 7]);
     assert_eq!(wire::decode(&[2, 7]), Ok(7));
+    assert_eq!(wire::decode(&[3, 7]), Ok(7));
     assert!(
-        wire::decode::<u8>(&[3, 7])
+        wire::decode::<u8>(&[4, 7])
             .unwrap_err()
-            .contains("version 3")
+            .contains("version 4")
     );
 }
 

@@ -15,12 +15,41 @@ use crate::channel::{ChannelKind, ChannelName};
 /// The namespace that serves all names without one of their own.
 pub const ANY_NAMESPACE: &str = "*";
 
+/// What the log, the import and a refused page say about [`Settings::needs_listed_origins`].
+pub const ORIGINS_NOT_LISTED: &str = "pages that send Cookie or Authorization get 403, because a proxy gets these headers and allowed_origins has *; list the origins, or set backend_checks_origin if the backend checks Origin";
+pub const API_IS_OPEN: &str = "THE SERVER API NEEDS NO KEY (api_without_key): everybody who reaches it can publish, read and disconnect; set api_key, or an api_listen that only backends reach";
+
+/// Headers that describe the request to a proxy, and cannot be copied from another.
+pub const OWN_HEADERS: [&str; 5] = [
+    "connection",
+    "content-length",
+    "content-type",
+    "transfer-encoding",
+    "upgrade",
+];
+
+/// The paths without `/app/KEY`. The last part of each is its name in the configuration.
+pub const PATHS: [&str; 8] = [
+    API_PATH,
+    "/emulation",
+    "/connection/websocket",
+    "/connection/http_stream",
+    "/connection/sse",
+    "/connection/uni_websocket",
+    "/connection/uni_http_stream",
+    "/connection/uni_sse",
+];
+/// A method can follow it.
+pub const API_PATH: &str = "/api";
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
-    /// `None`: there is no server API.
-    pub api_key: Option<Secret>,
+    pub api: Api,
     pub api_errors_as_status: bool,
     pub bare_paths: bool,
+    /// Each of the [`PATHS`] that is served at another path, with that path.
+    pub paths: Vec<(&'static str, String)>,
+    pub backend_checks_origin: bool,
     pub anonymous: Anonymous,
     pub ping_interval: Duration,
     pub pong_timeout: Duration,
@@ -47,6 +76,15 @@ pub struct Settings {
     pub namespaces: BTreeMap<String, Options>,
 }
 
+/// Who may use the server API.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Api {
+    Off,
+    WithKey(Secret),
+    /// Everybody who reaches it.
+    Open,
+}
+
 /// When a client may connect without a user.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Anonymous {
@@ -60,7 +98,8 @@ pub enum Anonymous {
 pub struct TokenKeys {
     pub keys: Vec<Key>,
     pub jwks_url: Option<Arc<str>>,
-    pub audience: Option<String>,
+    /// Empty: `aud` is not checked.
+    pub audiences: Vec<String>,
     pub issuer: Option<String>,
     pub user_claim: String,
 }
@@ -76,6 +115,8 @@ pub struct Proxy {
     pub emulated_headers: Vec<String>,
     pub static_headers: Vec<(String, Secret)>,
     pub binary_encoding: bool,
+    /// Whether `HTTP_PROXY` and its relatives do not apply.
+    pub is_direct: bool,
     pub include_connection_meta: bool,
     pub requests_max: usize,
     /// The answer that a status stands for.
@@ -137,6 +178,12 @@ impl Right {
 }
 
 impl Settings {
+    /// Whether pages with credentials are refused, if the app allows any origin: a proxy would take
+    /// the request of a foreign page for that of the user.
+    pub fn needs_listed_origins(&self) -> bool {
+        !self.backend_checks_origin && self.kept_headers.iter().any(|name| is_credential(name))
+    }
+
     /// The options of a channel, and its name after the namespace. `None`: the namespace is unknown.
     pub fn options<'a>(&self, channel: &'a ChannelName) -> Option<(&Options, &'a str)> {
         let name = channel.as_str();
@@ -191,6 +238,13 @@ impl Options {
     pub fn allows_past(&self, is_anonymous: bool) -> bool {
         self.force_recovery || self.allow_recovery || self.history.allows(is_anonymous, true)
     }
+}
+
+/// Whether browsers add a header by themselves, also for the page of another site.
+pub fn is_credential(header: &str) -> bool {
+    ["cookie", "authorization"]
+        .iter()
+        .any(|name| name.eq_ignore_ascii_case(header))
 }
 
 /// Whether no option of a namespace opens a channel: its name begins with `$`, or is protected in

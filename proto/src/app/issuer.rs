@@ -18,8 +18,8 @@ pub struct Issuer {
     pub name: String,
     /// What verifies their signatures.
     pub keys: Keys,
-    /// The claim that names the audience, and the value that it must have or list.
-    pub audience: Option<(String, String)>,
+    /// The claim that names the audience, and the values of which it must have or list one.
+    pub audience: Option<(String, Vec<String>)>,
     /// Further claims, each with the value that it must have or list.
     pub required: Vec<(String, Value)>,
     /// The id of the user.

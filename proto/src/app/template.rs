@@ -6,7 +6,7 @@ use std::str::FromStr;
 use crate::namespace::matches;
 
 /// The characters that end a placeholder in a pattern. No escaped value has them.
-pub const SEPARATORS: [char; 2] = ['.', '/'];
+pub const SEPARATORS: [char; 3] = ['.', '/', ':'];
 
 /// A text in which `{name}` stands for a top-level claim, and `{/a/b}` for a JSON pointer.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,10 +31,19 @@ impl Template {
         let mut following = texts.chain(last).skip(1);
         if !following.all(|text| text.starts_with(SEPARATORS)) {
             return Err(format!(
-                "{self}: a placeholder must be followed by . or / or the end; otherwise the value a could reach the channels of a-b"
+                "{self}: a placeholder must be followed by . or : or / or the end; otherwise the value a could reach the channels of a-b"
             ));
         }
         Ok(())
+    }
+
+    /// Whether a colon ends a placeholder, which gateways of 0.2.0 refuse.
+    pub fn ends_placeholder_at_colon(&self) -> bool {
+        let texts = self.placeholders.iter().map(|(text, _)| text);
+        texts
+            .chain([&self.rest])
+            .skip(1)
+            .any(|text| text.starts_with(':'))
     }
 
     /// Whether equal values of their placeholders give both the same text, whatever the claims are.
@@ -104,6 +113,7 @@ mod tests {
             "a-*-b",
             "{sub}",
             "u.{sub}.*",
+            "org:{org}:*",
             "o.{a}/{/b/c}",
             "{https://x.example/r}.x",
         ] {

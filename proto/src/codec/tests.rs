@@ -1253,7 +1253,7 @@ fn deliveries_have_their_own_message_only_in_format_2() {
 #[test]
 fn foreign_bytes_are_refused_with_a_reason() {
     assert!(matches!(decode(b""), Err(Error::Empty)));
-    assert!(matches!(decode(b"\x03\x00"), Err(Error::Version(3))));
+    assert!(matches!(decode(b"\x04\x00"), Err(Error::Version(4))));
     assert!(matches!(decode(b"\x01\xc1"), Err(Error::Malformed(_))));
     let mut bytes = encode(Format::One, &requests(Request::Map { since: 4 })).to_vec();
     bytes.push(0);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{HistoryPage, Read};
+use super::{HistoryPage, Read, ReadFrom};
 use crate::channel::{ChannelKey, ChannelName};
 use crate::format::Format;
 use crate::id::{AppId, ConnectionId};
@@ -70,6 +70,7 @@ impl QueryKind {
     /// The lowest format that can carry the question.
     pub fn format(&self) -> Format {
         match self {
+            Self::Read(read) if matches!(read.from, ReadFrom::Delivered(_)) => Format::Three,
             Self::Members { .. } | Self::Read(_) => Format::Two,
             Self::Roster { key, .. } | Self::Channel { key } | Self::Cached { key } => {
                 key.channel.format()

@@ -37,6 +37,9 @@ pub enum ReadFrom {
     Oldest,
     /// The oldest with higher offsets.
     After(Position),
+    /// The oldest that a subscriber has received since this position, also those that only the repair
+    /// log has. Since format 3.
+    Delivered(Position),
 }
 
 /// The answer to a [`Read`].

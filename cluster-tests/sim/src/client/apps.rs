@@ -39,7 +39,9 @@ pub fn protected_app(counts: bool) -> App {
     };
     let mut app = app(counts);
     app.centrifuge = Some(Arc::new(Settings {
-        api_key: None,
+        api: proto::app::centrifuge::Api::Off,
+        paths: Vec::new(),
+        backend_checks_origin: false,
         api_errors_as_status: false,
         bare_paths: false,
         anonymous: Anonymous::Never,

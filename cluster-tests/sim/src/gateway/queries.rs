@@ -139,7 +139,7 @@ fn record(read: &Read, page: &HistoryPage, requested_at: usize, facts: &mut Vec<
     };
     let (is_forward, start) = match read.from {
         ReadFrom::Oldest => (true, None),
-        ReadFrom::After(position) => (true, Some(position)),
+        ReadFrom::After(position) | ReadFrom::Delivered(position) => (true, Some(position)),
         ReadFrom::Newest | ReadFrom::Younger(_) => (false, None),
         ReadFrom::Before(position) => (false, Some(before(position))),
     };

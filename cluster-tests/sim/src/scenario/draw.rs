@@ -49,7 +49,7 @@ impl Scenario {
             format: if random.chance(200) {
                 Format::One
             } else {
-                Format::Two
+                Format::LATEST
             },
             features: features.into(),
             rules: Rules::default(),

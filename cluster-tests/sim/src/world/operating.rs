@@ -17,7 +17,7 @@ impl World {
     pub(super) fn operate(&mut self, window: usize, begins: bool) {
         let name = |node| Process::Node(node).node_id();
         match (self.scenario.faults[window].fault, begins) {
-            (Fault::Upgrade, true) => drop(self.decide(Command::Format(Format::Two))),
+            (Fault::Upgrade, true) => drop(self.decide(Command::Format(Format::LATEST))),
             (Fault::Pin(shard, node), true) => {
                 self.place(shard, &PlacementRequest::Pin(name(node)))
             }

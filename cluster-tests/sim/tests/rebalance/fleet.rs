@@ -1,6 +1,6 @@
 //! Gateways behind a load balancer, and their clients. Each gateway runs the real rebalancer.
 
-use gateway_core::rebalance::{Own, Rebalancer, Settings};
+use gateway_core::rebalance::{Own, Rebalancer, Retry, Settings};
 use proto::load::{GatewayLoad, State};
 use proto::time::Timestamp;
 use simulation::random::Random;
@@ -25,6 +25,10 @@ struct Client {
     since_s: u64,
     /// The number of its first gateway.
     home: Option<u32>,
+    retry: Retry,
+    /// When it tries next, and how often it has had to since it was last admitted.
+    due_ms: u64,
+    failures: u32,
 }
 
 #[derive(Debug)]
@@ -46,6 +50,8 @@ pub(crate) struct Totals {
     pub(crate) admitted: u64,
     /// Those that were admitted after more than 5 s.
     pub(crate) late: u64,
+    /// The longest time that one has waited.
+    pub(crate) away_ms_max: u64,
     pub(crate) refused: u64,
     pub(crate) sent_on: u64,
     pub(crate) moved: u64,
@@ -65,6 +71,10 @@ pub(crate) struct Fleet {
     pub(crate) is_troubled: bool,
     /// The mean time that a client stays. `None`: for ever.
     pub(crate) session_s: Option<u64>,
+    /// New clients whose library backs off, per thousand.
+    pub(crate) backoff_permille: u32,
+    /// A planted mistake: gateways treat all libraries alike.
+    pub(crate) hides_libraries: bool,
     balancer: Balancer,
     random: Random,
     started: u32,
@@ -84,6 +94,8 @@ impl Fleet {
             lag_s: 0,
             is_troubled: false,
             session_s: None,
+            backoff_permille: 300,
+            hides_libraries: false,
             balancer,
             random: Random::new(seed),
             started: 0,
@@ -141,9 +153,20 @@ impl Fleet {
     }
 
     pub(crate) fn add_clients(&mut self, count: usize) {
-        let (since_s, home) = (self.now_s, None);
-        let client = Client { since_s, home };
-        self.connecting.extend(std::iter::repeat_n(client, count));
+        for _ in 0..count {
+            let backs_off = self.random.chance(self.backoff_permille);
+            self.connecting.push(Client {
+                since_s: self.now_s,
+                home: None,
+                retry: if backs_off {
+                    Retry::WithBackoff
+                } else {
+                    Retry::Promptly
+                },
+                due_ms: 0,
+                failures: 0,
+            });
+        }
     }
 
     /// Lets seconds pass. Clients that leave are replaced.
@@ -236,30 +259,41 @@ impl Fleet {
             let due = gateway.clients.len().div_ceil(seconds);
             leaving.extend(gateway.clients.drain(..due));
         }
-        let again = |client: Client| Client { since_s, ..client };
-        self.connecting.extend(leaving.into_iter().map(again));
+        for client in leaving {
+            let client = self.after_failure(Client { since_s, ..client });
+            self.connecting.push(client);
+        }
     }
 
     fn connect(&mut self, mut client: Client, reachable: &[usize]) {
         let now = self.now();
         for _ in 0..ATTEMPTS_PER_S {
-            let Some(at) = self.choose(client, reachable) else {
+            let is_due = client.due_ms < now.0 + 1_000;
+            let Some(at) = is_due.then(|| self.choose(client, reachable)).flatten() else {
                 break;
             };
             let gateway = &mut self.gateways[at];
             client.home = Some(gateway.number);
             self.totals.attempts += 1;
             let has_room = gateway.clients.len() < gateway.capacity as usize;
-            match gateway.rebalancer.arrive(now, has_room) {
+            let retry = if self.hides_libraries {
+                Retry::Promptly
+            } else {
+                client.retry
+            };
+            match gateway.rebalancer.arrive(now, has_room, retry) {
                 None if has_room => {
+                    let away_ms = client.due_ms.max(now.0) - client.since_s * 1_000;
                     self.totals.admitted += 1;
                     self.totals.late += u64::from(self.now_s - client.since_s > 5);
-                    client.since_s = self.now_s;
+                    self.totals.away_ms_max = self.totals.away_ms_max.max(away_ms);
+                    (client.since_s, client.failures) = (self.now_s, 0);
                     return gateway.clients.push(client);
                 }
                 None => return self.totals.refused += 1,
                 Some(why) => {
                     self.totals.sent_on += 1;
+                    client = self.after_failure(client);
                     if why.delay().is_some() {
                         break;
                     }
@@ -267,6 +301,16 @@ impl Fleet {
             }
         }
         self.connecting.push(client);
+    }
+
+    /// A client has lost its connection, or an attempt. The pauses are those of centrifuge-js.
+    fn after_failure(&mut self, mut client: Client) -> Client {
+        if client.retry == Retry::WithBackoff {
+            let pause_ms = 500 + self.random.below(500 << client.failures.min(6));
+            client.due_ms = client.due_ms.max(self.now().0) + pause_ms.min(20_000);
+            client.failures += 1;
+        }
+        client
     }
 
     fn choose(&mut self, client: Client, reachable: &[usize]) -> Option<usize> {

@@ -32,6 +32,8 @@ fn while_one_gateway_has_room_no_client_is_refused() {
     for (balancer, seed) in cases() {
         for (full, per_s) in [(1, 1), (1, 200), (2, 20)] {
             let mut fleet = settled(balancer, seed, &vec![10; full], 10 * full);
+            // The others take as long as their pauses, and are in the next test.
+            fleet.backoff_permille = 0;
             fleet.start(ROOMY);
             fleet.run(3);
             let before = fleet.totals;
@@ -46,6 +48,23 @@ fn while_one_gateway_has_room_no_client_is_refused() {
             let late = fleet.totals.late - before.late;
             assert!(100 * late <= 20 * per_s as u64, "{case}: {late} late");
         }
+    }
+}
+
+#[test]
+fn clients_that_back_off_get_past_full_gateways() {
+    for (balancer, seed) in cases() {
+        let mut fleet = settled(balancer, seed, &[10], 10);
+        fleet.backoff_permille = 1_000;
+        fleet.start(ROOMY);
+        fleet.run(3);
+        fleet.add_clients(200);
+        fleet.run(300);
+        assert_eq!(
+            (fleet.waiting(), fleet.totals.refused),
+            (0, 0),
+            "seed {seed}"
+        );
     }
 }
 
@@ -73,6 +92,23 @@ fn added_gateways_get_their_share_within_two_minutes_and_then_no_client_moves() 
             assert!(moved <= 2_400, "{case}: {moved} moves");
         }
     }
+}
+
+#[test]
+fn moved_clients_are_back_within_three_seconds_whatever_their_library() {
+    let longest = |seed, hides_libraries| {
+        let mut fleet = settled(Balancer::Random, seed, &[ROOMY; 2], 2_000);
+        fleet.hides_libraries = hides_libraries;
+        fleet.start(ROOMY);
+        fleet.start(ROOMY);
+        fleet.run(120);
+        assert!(fleet.totals.moved >= 800, "seed {seed}: {:?}", fleet.totals);
+        fleet.totals.away_ms_max
+    };
+    for seed in 0..SEEDS {
+        assert!(longest(seed, false) <= 3_000, "seed {seed}");
+    }
+    assert!((0..SEEDS).any(|seed| longest(seed, true) > 5_000));
 }
 
 #[test]
@@ -104,7 +140,10 @@ fn with_sticky_sessions_all_clients_get_in_and_moving_stops() {
 
 #[test]
 fn clients_that_stick_to_a_full_gateway_try_about_once_a_second() {
-    let mut fleet = settled(Balancer::Sticky, 0, &[10, ROOMY], 200);
+    let mut fleet = settled(Balancer::Sticky, 0, &[10, ROOMY], 0);
+    fleet.backoff_permille = 0;
+    fleet.add_clients(200);
+    fleet.run(60);
     let (waiting, before) = (fleet.waiting() as u64, fleet.totals.attempts);
     assert!(waiting > 50, "{waiting}");
     fleet.run(100);

@@ -125,13 +125,13 @@ mod tests {
     use crate::findings::Findings;
     use crate::world::World;
 
-    /// A cluster in format 1 whose processes read format 2.
+    /// A cluster in format 1 whose processes read format 3.
     fn restarted() -> World {
         let mut world = World::new(2, 2);
         world.members.format = Format::One;
         for (node, gateway) in [("n1", "g1"), ("n2", "g2")] {
-            world.node(node).process.format = 2;
-            world.gateway(gateway).process.format = 2;
+            world.node(node).process.format = 3;
+            world.gateway(gateway).process.format = 3;
         }
         world
     }
@@ -143,7 +143,7 @@ mod tests {
     #[test]
     fn earlier_and_silent_processes_block_the_upgrade_by_name() {
         let mut world = restarted();
-        world.node("n1").process.format = 3;
+        world.node("n1").process.format = 4;
         assert_eq!(blocked(&world), None);
         world.gateway("g2").process.format = 1;
         world.members.gateways.pop();
@@ -159,7 +159,7 @@ mod tests {
     fn a_pending_upgrade_is_mentioned_and_changes_no_answer() {
         let mut world = restarted();
         let pending = Findings::of(&world.seen());
-        world.members.format = Format::Two;
+        world.members.format = Format::LATEST;
         let finished = Findings::of(&world.seen());
         assert!(pending.upgrade.unwrap().contains("dunlin upgrade --finish"));
         assert_eq!(finished.upgrade, None);

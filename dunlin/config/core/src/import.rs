@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value, json};
 
 pub use app::from_row;
-pub use centrifugo::Version;
+pub use centrifugo::{Version, differences};
 use rules::Rule;
 use settings::Settings;
 
@@ -62,6 +62,8 @@ pub struct Import {
     pub notes: BTreeMap<String, (Verdict, String)>,
     /// What the user should check.
     pub warnings: Vec<String>,
+    /// What behaves differently with these settings, although no key says so.
+    pub differences: Vec<&'static str>,
 }
 
 /// The names and values of an app's settings, by their keys in lower case without separators.

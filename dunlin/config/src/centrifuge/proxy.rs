@@ -6,7 +6,7 @@ use std::time::Duration;
 use gateway::core::protocol::centrifuge::questions::parse_proxy_answer;
 use hyper::header::{HeaderName, HeaderValue};
 use proto::app::Secret;
-use proto::app::centrifuge::Proxy;
+use proto::app::centrifuge::{OWN_HEADERS, Proxy};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -15,15 +15,6 @@ use super::Invalid;
 use crate::app::MaskedSecret;
 use crate::webhook::{SecretUrl, number};
 use crate::written;
-
-/// Headers that describe the request of the gateway, and cannot be copied from another.
-const OWN_HEADERS: [&str; 5] = [
-    "connection",
-    "content-length",
-    "content-type",
-    "transfer-encoding",
-    "upgrade",
-];
 
 /// An endpoint of the backend that the gateway asks.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -52,6 +43,13 @@ pub(super) struct CentrifugeProxy {
     /// Whether it gets the `meta` of the connection.
     #[serde(deserialize_with = "written::boolean", default)]
     include_connection_meta: bool,
+    /// Whether requests ignore `HTTP_PROXY`, `HTTPS_PROXY` and `ALL_PROXY`, as those to a loopback address always do.
+    #[serde(
+        deserialize_with = "written::boolean",
+        default,
+        skip_serializing_if = "std::ops::Not::not"
+    )]
+    pub(super) direct: bool,
     /// Maximum requests under way at each gateway. As many again wait; further ones get a temporary error.
     #[serde(deserialize_with = "written::count", default = "number::<256>")]
     requests_max: u32,
@@ -134,6 +132,7 @@ impl CentrifugeProxy {
             emulated_headers: lower(&self.emulated_headers),
             static_headers: self.static_headers.iter().map(with_secret).collect(),
             binary_encoding: self.binary_encoding,
+            is_direct: self.direct,
             include_connection_meta: self.include_connection_meta,
             requests_max: self.requests_max as usize,
             statuses: statuses.unwrap_or_default(),

@@ -116,7 +116,7 @@ fn empty_settings_grant_nothing() {
     let app = app("api_key = ' '\ntokens.secret = ''");
     assert_eq!(past_without_token(&app, "news"), None);
     let settings = app.centrifuge.unwrap();
-    assert!(settings.api_key.is_none() && settings.tokens.keys.is_empty());
+    assert!(settings.api == Api::Off && settings.tokens.keys.is_empty());
     assert_eq!(settings.anonymous, Anonymous::WithToken);
 }
 

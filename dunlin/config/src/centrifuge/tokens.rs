@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Invalid;
 use crate::app::MaskedSecret;
-use crate::issuer::{key_set, shared};
+use crate::issuer::{Audiences, key_set, shared};
 use crate::webhook::SecretUrl;
 use crate::written;
 
@@ -34,13 +34,14 @@ pub(super) struct CentrifugeTokens {
     )]
     #[schemars(with = "Option<String>")]
     jwks_url: Option<SecretUrl>,
-    /// The value that `aud` must have or list.
+    /// The value that `aud` must have or list, or a list of such values.
     #[serde(
-        deserialize_with = "written::optional",
+        deserialize_with = "crate::issuer::audiences",
         default,
         skip_serializing_if = "Option::is_none"
     )]
-    audience: Option<String>,
+    #[schemars(with = "Option<String>")]
+    audience: Option<Audiences>,
     /// The value that `iss` must have.
     #[serde(
         deserialize_with = "written::optional",
@@ -58,6 +59,10 @@ pub(super) struct CentrifugeTokens {
 }
 
 impl CentrifugeTokens {
+    pub(super) fn lists_audiences(&self) -> bool {
+        matches!(self.audience, Some(Audiences::Several(_)))
+    }
+
     pub(super) fn has(&self, secret: &Secret) -> bool {
         let mut own = self.secret.iter().chain(&self.previous_secret);
         own.any(|own| own.0 == *secret)
@@ -91,7 +96,7 @@ impl CentrifugeTokens {
         Ok(TokenKeys {
             keys,
             jwks_url: url.map_err(|why| ("jwks_url".into(), why))?,
-            audience: self.audience.clone(),
+            audiences: self.audience.iter().flat_map(Audiences::values).collect(),
             issuer: self.issuer.clone(),
             user_claim: self.user_claim.clone().unwrap_or_else(|| "sub".into()),
         })

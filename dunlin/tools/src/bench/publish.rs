@@ -168,6 +168,7 @@ async fn join(
         },
         // It has no clients.
         listen: ([127, 0, 0, 1], 0).into(),
+        api_listen: None,
         apps: watch::Sender::new(apps).subscribe(),
         workers: 0,
         activity_timeout: Duration::ZERO,

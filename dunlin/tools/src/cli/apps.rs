@@ -61,7 +61,7 @@ struct AppTarget {
 struct Keys {
     #[command(flatten)]
     app: AppTarget,
-    /// Settings of the app, such as client_events=true. Lists are written as JSON. An empty value
+    /// Settings of the app, such as client_events=true. Lists and tables are JSON. An empty value
     /// restores the default.
     #[arg(value_name = "KEY=VALUE")]
     settings: Vec<String>,
@@ -141,7 +141,7 @@ impl Keys {
             let (key, value) = (key.trim().replace('-', "_"), values::clean(value));
             let value = match value.chars().next() {
                 None => Value::Null,
-                Some('[') if !key.ends_with("secret") => {
+                Some(first) if first == '[' && !key.ends_with("secret") || key == "centrifuge" => {
                     serde_json::from_str(value).map_err(|error| {
                         Exit::Usage.because(format!("{key}: not valid JSON: {error}"))
                     })?

@@ -27,7 +27,7 @@ pub struct Options {
     /// The service, container, unit or program that runs the old server, if there are several.
     #[arg(long, value_name = "NAME")]
     service: Option<String>,
-    /// The version of Centrifugo, 5 or 6, if there are settings of both.
+    /// The version of Centrifugo, 4, 5 or 6, if there are settings of both.
     #[arg(long, value_name = "N", value_parser = version)]
     old_version: Option<Version>,
 }
@@ -73,6 +73,12 @@ pub fn run(options: &Options) -> Result<(), Failure> {
         table.row([name, &verdict.as_str(), why]);
     }
     eprintln!("{table}");
+    if !import.differences.is_empty() {
+        eprintln!(
+            "What differs from {server:?} with these settings:\n- {}\n",
+            import.differences.join("\n- ")
+        );
+    }
     warn();
     if let Some(address) = import.config.get("metrics_listen") {
         eprintln!("Metrics will be served at {address} without a token. See metrics_listen.");
@@ -84,9 +90,9 @@ pub fn run(options: &Options) -> Result<(), Failure> {
 
 fn version(text: &str) -> Result<Version, &'static str> {
     match text.trim().trim_start_matches('v').split('.').next() {
-        Some("5") => Ok(Version::Five),
+        Some("4" | "5") => Ok(Version::Five),
         Some("6") => Ok(Version::Six),
-        _ => Err("expected 5 or 6"),
+        _ => Err("expected 4, 5 or 6"),
     }
 }
 

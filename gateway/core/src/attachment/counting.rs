@@ -13,9 +13,22 @@ pub(crate) struct Counting {
     total: Option<u32>,
     /// Whether a member may have another total, so that the next one is sent even if it is the same.
     is_total_due: bool,
+    /// Whether clients get the total.
+    needs_sum: bool,
 }
 
 impl Counting {
+    pub(super) fn new(stated: Option<u32>) -> Self {
+        Self {
+            stated,
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn needs_sum(&self) -> bool {
+        self.needs_sum
+    }
+
     /// Subscribers at this gateway.
     pub(super) fn local(&self) -> u32 {
         self.by_worker.iter().map(|(_, count)| count).sum()
@@ -30,7 +43,11 @@ impl Counting {
         self.stated != Some(self.local())
     }
 
-    pub(super) fn set(&mut self, worker: WorkerId, count: u32) {
+    pub(super) fn set(&mut self, worker: WorkerId, count: u32, needs_sum: bool) {
+        if needs_sum && !self.needs_sum {
+            // Only a join asks for the sum.
+            (self.stated, self.needs_sum) = (None, true);
+        }
         self.remove(worker);
         self.by_worker.push((worker, count));
     }

@@ -28,6 +28,8 @@ pub(super) struct Channels {
     steps: Vec<Step>,
     /// The channels that a worker follows now, without the internal ones.
     pub(super) active: usize,
+    /// The same for the channels of users.
+    pub(super) users: usize,
 }
 
 #[derive(Debug, Default)]
@@ -46,6 +48,7 @@ impl Channels {
             windows: RecentPublications::new(window_bytes, WINDOW_AGE),
             steps: Vec::new(),
             active: 0,
+            users: 0,
         }
     }
 

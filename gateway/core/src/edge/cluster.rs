@@ -52,9 +52,9 @@ impl Cluster {
         self.namespaces_digest
     }
 
-    /// Whether the nodes cannot read a request yet. `needed` is called only in format 1.
+    /// Whether the nodes cannot read a request yet. `needed` is not called in the latest format.
     pub(super) fn is_older_than(&self, needed: impl FnOnce() -> Format) -> bool {
-        self.format.is_one() && !needed().is_one()
+        self.format < Format::LATEST && self.format < needed()
     }
 
     /// Takes the beat of a node of this cluster.

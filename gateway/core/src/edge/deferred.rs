@@ -19,5 +19,5 @@ pub(super) struct DeferredFollow {
     /// The lowest cursor, if subscribers resume.
     pub(super) cursor: Option<Position>,
     /// The subscribers of the worker, if they are counted.
-    pub(super) count: Option<u32>,
+    pub(super) count: Option<super::WorkerCount>,
 }

@@ -113,6 +113,7 @@ impl Following<'_> {
         let known = self.channels.get(channel.shard, &channel.key);
         let (is_new, is_first) = (known.is_none(), !known.is_some_and(Attachment::is_followed));
         self.channels.active += usize::from(is_first && !channel.key.is_internal());
+        self.channels.users += usize::from(is_first && channel.key.channel.is_of_user());
         if is_new {
             self.channels
                 .insert(&channel, Attachment::new(rules.is_cache));
@@ -142,15 +143,17 @@ impl Following<'_> {
         let Some(attachment) = self.channels.get_mut(&channel) else {
             return;
         };
-        let was_active = attachment.is_followed() && !channel.key.is_internal();
+        let was_followed = attachment.is_followed();
         attachment.unfollow(worker);
-        if attachment.is_followed() {
-            // The worker does not report that it has no subscribers any more.
+        // The worker does not report that it has no subscribers any more.
+        if attachment.is_followed() || !attachment.needs_sum() {
             self.joins.check_count(&channel, attachment);
-        } else {
+        }
+        if !attachment.is_followed() {
             let leave_at = self.context.now + LINGER;
             attachment.leave_at = Some(leave_at);
-            self.channels.active -= usize::from(was_active);
+            self.channels.active -= usize::from(was_followed && !channel.key.is_internal());
+            self.channels.users -= usize::from(was_followed && channel.key.channel.is_of_user());
             self.context.timers.set(leave_at, Timer::Linger(channel));
         }
     }
@@ -180,10 +183,10 @@ impl Following<'_> {
     }
 
     /// Sets the number of subscribers of a worker. The owner receives it after the next beat.
-    pub(super) fn set_count(&mut self, worker: WorkerId, key: ChannelKey, count: u32) {
+    pub(super) fn set_count(&mut self, worker: WorkerId, key: ChannelKey, own: super::WorkerCount) {
         let channel = self.address(key);
         if let Some(attachment) = self.channels.get_mut(&channel) {
-            attachment.set_count(worker, count);
+            attachment.set_count(worker, own.count, own.needs_sum);
             self.joins.check_count(&channel, attachment);
         }
     }

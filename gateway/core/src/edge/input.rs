@@ -115,7 +115,7 @@ pub enum Input {
         /// The worker.
         worker: WorkerId,
         /// The numbers, by channel.
-        counts: Vec<(ChannelKey, u32)>,
+        counts: Vec<(ChannelKey, WorkerCount)>,
     },
     /// Deliveries of a worker: by shard, and by the fence under which the publications
     /// arrived.
@@ -149,4 +149,13 @@ pub enum Input {
     Tick,
     /// Do the next slice of the work that [is left](super::Edge::has_more).
     Continue,
+}
+
+/// The subscribers of a channel at one worker.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct WorkerCount {
+    /// Their number.
+    pub count: u32,
+    /// Whether they get the number at all gateways.
+    pub needs_sum: bool,
 }

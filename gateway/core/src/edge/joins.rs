@@ -243,7 +243,7 @@ impl Joins {
             count: attachment.subscribers(),
             since: attachment.asked_since(),
             version,
-            is_counted: attachment.counting().is_some(),
+            is_counted: attachment.needs_sum(),
         };
         if let Some(counting) = attachment.counting() {
             counting.state(pending.is_repeated);

@@ -5,12 +5,13 @@
 //!   bytes ─▶ form ─▶ session ─┬─ connecting    token or proxy, server-side subscriptions, expiry
 //!                             ├─ subscribing   authorize ─▶ enter ─▶ subscribe ─▶ live
 //!                             ├─ delivering    the acknowledgement, recovery, pushes
+//!                             ├─ ordered       subscriptions of the server API, from and to positions
 //!                             ├─ requests      publish, history, presence, rpc: the shell answers
 //!                             └─ orders        what the server API tells a user's connections
 //! ```
 //!
 //! Channel names have the [wide alphabet](proto::channel::Alphabet::Wide). Positions are Dunlin's
-//! own, so offsets have holes where members have joined or left. No SDK minds that.
+//! own, so offsets have holes where members have joined or left.
 
 pub mod api;
 mod backend_json;
@@ -23,8 +24,9 @@ mod delivering;
 mod expiry;
 mod filter;
 mod form;
+mod library;
 pub mod messages;
-
+mod ordered;
 mod orders;
 pub mod questions;
 mod refusal;

@@ -85,7 +85,7 @@ impl Pair {
     }
 
     fn arrive<const N: usize>(&mut self, has_room: bool) -> [Option<SendOn>; N] {
-        [(); N].map(|()| self.rebalancer.arrive(self.now, has_room))
+        [(); N].map(|()| self.rebalancer.arrive(self.now, has_room, Retry::Promptly))
     }
 }
 
@@ -131,6 +131,17 @@ fn a_gateway_with_room_never_sends_two_clients_on_in_a_row() {
     let sent_on = Some(SendOn::AboveShare);
     assert_eq!(pair.arrive(true), [sent_on, None, sent_on, None]);
     assert_eq!(pair.run(600), 0, "connected clients stay");
+}
+
+#[test]
+fn only_a_full_gateway_sends_a_client_on_whose_library_backs_off() {
+    let mut pair = Pair::grown(Scope::New, 1_000);
+    let arrive = |has_room| {
+        pair.rebalancer
+            .arrive(pair.now, has_room, Retry::WithBackoff)
+    };
+    let expected = [None, None, Some(SendOn::Full)];
+    assert_eq!([true, true, false].map(arrive), expected);
 }
 
 #[test]

@@ -4,23 +4,28 @@
 use proto::app::App;
 use proto::app::centrifuge::TokenKeys;
 use proto::time::UnixTime;
-use serde_json::Value;
 
-use super::jwt::Jwt;
+use super::jwt::{Jwt, Members};
 use super::{Error, Grant, KeySets, Purpose, SKEW_SECS, issuer};
 use crate::protocol::centrifuge::Terms;
 
-/// The claims that have the names of [`Terms`].
-const TERMS: [&str; 10] = [
+/// The claims that have the names of [`Terms`]. Those of the other kind of token may hold anything.
+const OF_CONNECTION: &[&str] = &[
     "expire_at",
     "info",
     "b64info",
-    "data",
-    "b64data",
     "channel",
     "channels",
     "subs",
     "meta",
+];
+const OF_SUBSCRIPTION: &[&str] = &[
+    "expire_at",
+    "info",
+    "b64info",
+    "channel",
+    "data",
+    "b64data",
     "override",
 ];
 
@@ -62,15 +67,29 @@ pub(super) fn verify(
     if !is_signed {
         return Err(Error::WrongSignature);
     }
-    let claims = &jwt.claims;
-    for (claim, wanted) in [("aud", &keys.audience), ("iss", &keys.issuer)] {
-        if let Some(wanted) = wanted {
-            issuer::check_claim(claims, claim, &Value::from(wanted.as_str()))?;
+    // An ignored `Exp` would make a token valid for ever.
+    let folded = jwt.claims.rewritten(Terms::normalize);
+    let claims = folded.as_ref().unwrap_or(&jwt.claims);
+    for (claim, wanted) in [
+        ("aud", &keys.audiences[..]),
+        ("iss", keys.issuer.as_slice()),
+    ] {
+        if !wanted.is_empty() {
+            issuer::check_any(claims, claim, wanted)?;
         }
     }
+    let names = if purpose == Purpose::Connection {
+        OF_CONNECTION
+    } else {
+        OF_SUBSCRIPTION
+    };
     let invalid = |_| Error::Malformed("has a claim of the wrong type");
-    let mut terms: Terms = claims.select(&TERMS).map_err(invalid)?;
-    terms.user = claims
+    let mut terms: Terms = claims.select(names).map_err(invalid)?;
+    let with_user = match &*keys.user_claim {
+        "sub" => claims,
+        _ => &jwt.claims,
+    };
+    terms.user = with_user
         .get(&keys.user_claim)
         .map_err(|_| Error::Malformed("has a user id that is not a string"))?
         .unwrap_or_default();
@@ -83,12 +102,22 @@ pub(super) fn verify(
     if !terms.subs.is_empty() {
         terms.channels.clear();
     }
-    let exp = claims.date("exp")?;
+    let exp = date(claims, "exp")?;
     if exp.is_some_and(|exp| exp <= now.secs())
-        || claims.date("nbf")? > Some(now.secs() + SKEW_SECS)
+        || date(claims, "nbf")? > Some(now.secs() + SKEW_SECS)
     {
         return Err(Error::expired(Some(&terms.user)));
     }
     terms.expire_at = terms.expire_at.or(exp);
     Ok(Grant::of_terms(terms, now))
+}
+
+/// A time, which Centrifugo also reads from a text, and before 1970.
+fn date(claims: &Members, name: &str) -> Result<Option<u64>, Error> {
+    let text = claims.get::<String>(name).ok().flatten();
+    let of_text = text.and_then(|text| text.parse::<serde_json::Number>().ok()?.as_f64());
+    match of_text.or_else(|| claims.get(name).ok()?) {
+        Some(secs) => Ok(Some(secs as u64)),
+        None => claims.date(name),
+    }
 }

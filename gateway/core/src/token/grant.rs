@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::jwt::Members;
 use super::pattern::{Pattern, text_of};
-use super::{Error, PATTERNS_MAX, SKEW_SECS};
+use super::{Error, ISSUER_SKEW_SECS, PATTERNS_MAX, SKEW_SECS};
 use crate::protocol::centrifuge::Terms;
 
 const CENTURY: Duration = Duration::from_secs(100 * 365 * 24 * 3_600);
@@ -104,7 +104,13 @@ impl Grant {
     /// The grant of a token that the app has signed.
     pub(super) fn of_app(claims: &Members, now: UnixTime) -> Result<Self, Error> {
         let info = claims.raw("info").map(|info| info.get().to_owned());
-        let mut grant = Self::new(claims, now, claims.find("sub").and_then(text_of), info)?;
+        let mut grant = Self::new(
+            claims,
+            now,
+            SKEW_SECS,
+            claims.find("sub").and_then(text_of),
+            info,
+        )?;
         grant.add_own_patterns(claims)?;
         Ok(grant)
     }
@@ -135,7 +141,13 @@ impl Grant {
             subscribe: patterns(&issuer.subscribe),
             publish: patterns(&issuer.publish),
             client_events: patterns(&issuer.client_events),
-            ..Self::new(claims, now, filled(&issuer.user, claims), info)?
+            ..Self::new(
+                claims,
+                now,
+                ISSUER_SKEW_SECS,
+                filled(&issuer.user, claims),
+                info,
+            )?
         };
         if issuer.trusts_patterns {
             grant.add_own_patterns(claims)?;
@@ -166,6 +178,7 @@ impl Grant {
     fn new(
         claims: &Members,
         now: UnixTime,
+        skew_secs: u64,
         user: Option<String>,
         info: Option<String>,
     ) -> Result<Self, Error> {
@@ -174,8 +187,8 @@ impl Grant {
         if exp <= now.secs() {
             return Err(Error::expired(user.as_deref()));
         }
-        if begins_at > now.secs() + SKEW_SECS {
-            return Err(Error::Malformed("is not valid yet"));
+        if begins_at > now.secs() + skew_secs {
+            return Err(Error::Early);
         }
         let has_invalid_user = user
             .as_ref()

@@ -58,15 +58,25 @@ fn unknown_key(url: &Arc<str>, jwt: &Jwt<'_>) -> Error {
 }
 
 pub(super) fn check_claims(issuer: &Issuer, claims: &Members) -> Result<(), Error> {
-    if let Some((claim, audience)) = &issuer.audience {
-        check_claim(claims, claim, &audience.as_str().into())?;
+    if let Some((claim, audiences)) = &issuer.audience {
+        check_any(claims, claim, audiences)?;
     }
     let mut required = issuer.required.iter();
     required.try_for_each(|(claim, wanted)| check_claim(claims, claim, wanted))
 }
 
+/// Checks that a claim has or lists one of some texts.
+pub(super) fn check_any(claims: &Members, claim: &str, wanted: &[String]) -> Result<(), Error> {
+    let mut results = wanted
+        .iter()
+        .map(|text| check_claim(claims, claim, &text.as_str().into()));
+    results
+        .find(Result::is_ok)
+        .unwrap_or_else(|| Err(Error::WrongClaim(claim.into())))
+}
+
 /// Checks that a claim has or lists a value.
-pub(super) fn check_claim(claims: &Members, claim: &str, wanted: &Value) -> Result<(), Error> {
+fn check_claim(claims: &Members, claim: &str, wanted: &Value) -> Result<(), Error> {
     let has = match claims.find(claim) {
         Some(Value::Array(values)) => values.contains(wanted),
         Some(Value::String(words)) if SCOPES.contains(&claim) => {

@@ -1,5 +1,6 @@
 //! The compact form of a signed token ([RFC 7515](https://www.rfc-editor.org/rfc/rfc7515)).
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -58,7 +59,7 @@ impl BasicClaims {
 impl<'a> Jwt<'a> {
     pub(super) fn parse(token: &'a str, app_key: &str) -> Result<Self, Error> {
         if token.len() > TOKEN_BYTES_MAX {
-            return Err(Error::Malformed("has more than 8192 bytes"));
+            return Err(Error::Malformed("has more than 65536 bytes"));
         }
         let mut parts = token.split('.');
         let [Some(header), Some(claims), Some(signature), None] = [(); 4].map(|()| parts.next())
@@ -175,6 +176,14 @@ impl Members {
             .iter()
             .filter_map(|name| Some((name, self.raw(name)?)));
         serde_json::from_str(&serde_json::to_string(&BTreeMap::from_iter(members))?)
+    }
+
+    /// The members after a change of their JSON. `None`: it has changed nothing.
+    pub(super) fn rewritten(&self, change: fn(&str) -> Cow<'_, str>) -> Option<Self> {
+        match change(&serde_json::to_string(&self.0).ok()?) {
+            Cow::Borrowed(_) => None,
+            Cow::Owned(json) => serde_json::from_str(&json).ok(),
+        }
     }
 
     /// The value with this name, or at this JSON pointer if it begins with a slash.

@@ -1,9 +1,10 @@
 //! Numbers of subscribers, in apps that want to know them, and in presence channels whose
-//! members are only counted.
+//! members are only counted. If only the backend can ask for them, the owner sends no sums.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 
 use proto::app::App;
+use proto::app::centrifuge::Api;
 use proto::channel::ChannelKey;
 use proto::namespace::Presence;
 use proto::rules::ChannelRules;
@@ -15,22 +16,31 @@ use crate::workers::WorkerId;
 
 #[derive(Debug, Default)]
 pub(super) struct Counting {
-    /// Channels whose subscribers at this worker have changed since the last report.
-    changed: BTreeSet<ChannelKey>,
+    /// Channels whose subscribers at this worker have changed since the last report, and whether
+    /// their clients need the sum.
+    changed: BTreeMap<ChannelKey, bool>,
     /// Subscribers at all gateways, as far as they are known. Only of channels in the hub.
     totals: HashMap<ChannelKey, u32>,
 }
 
-/// Whether the subscribers of a channel are counted.
+/// Whether the subscribers of a channel are counted for its clients.
 pub(super) fn is_counted(app: &App, rules: &ChannelRules<'_>) -> bool {
     app.subscription_count && !rules.is_of_user() || rules.presence == Some(Presence::Count)
+}
+
+/// Whether the backend can list the channels of an app with their subscribers, whatever clients get.
+pub(super) fn is_listed(app: &App) -> bool {
+    app.centrifuge
+        .as_ref()
+        .is_some_and(|own| own.api != Api::Off)
 }
 
 impl Counting {
     /// The subscribers of a channel may have changed.
     pub(super) fn touch(&mut self, app: &App, key: &ChannelKey, rules: &ChannelRules<'_>) {
-        if is_counted(app, rules) {
-            self.changed.insert(key.clone());
+        let needs_sum = is_counted(app, rules);
+        if needs_sum || is_listed(app) && !rules.is_of_user() {
+            self.changed.insert(key.clone(), needs_sum);
         }
     }
 
@@ -43,12 +53,15 @@ impl Counting {
         if self.changed.is_empty() {
             return None;
         }
-        let counts = std::mem::take(&mut self.changed)
-            .into_iter()
-            .filter_map(|key| {
-                let count = hub.subscribers(hub.index(&key)?);
-                Some((key, count))
-            });
+        let counts =
+            std::mem::take(&mut self.changed)
+                .into_iter()
+                .filter_map(|(key, needs_sum)| {
+                    // A subscriber can come and go between two reports.
+                    let count = hub.index(&key).map(|index| hub.subscribers(index));
+                    let count = count.or((!needs_sum).then_some(0))?;
+                    Some((key, edge::WorkerCount { count, needs_sum }))
+                });
         Some(edge::Input::Counts {
             worker,
             counts: counts.collect(),

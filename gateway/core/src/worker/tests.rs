@@ -411,7 +411,16 @@ fn an_app_that_begins_to_count_also_counts_connected_clients() {
     worker.replace_apps(NOW, &Apps::new([app]), effects);
     while worker.tick(NOW, 8, effects) {}
     match worker.next_for_edge() {
-        Some(edge::Input::Counts { counts, .. }) => assert_eq!(counts, [(key(), 1)]),
+        Some(edge::Input::Counts { counts, .. }) => assert_eq!(
+            counts,
+            [(
+                key(),
+                edge::WorkerCount {
+                    count: 1,
+                    needs_sum: true
+                }
+            )]
+        ),
         other => panic!("the number of subscribers, not {other:?}"),
     }
 }

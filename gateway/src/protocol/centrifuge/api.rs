@@ -6,6 +6,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use axum::body::{Body, HttpBody};
 use axum::extract::{Path, Request, State};
@@ -14,11 +15,12 @@ use axum::http::request::Parts;
 use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use gateway_core::protocol::centrifuge::Refusal;
 use gateway_core::protocol::centrifuge::api::{self, Batch, Call, Invalid, Line, Message};
+use gateway_core::protocol::centrifuge::{Order, Refusal};
 use proto::app::App;
-use proto::app::centrifuge::Settings;
+use proto::app::centrifuge::{self, Settings};
 use proto::error::ErrorCode;
+use proto::format::Format;
 use proto::outcome::Operation;
 use proto::position::Position;
 use serde::Serialize;
@@ -32,7 +34,7 @@ use super::{Route, Shell, app_of, check_format, named_app, owners};
 use crate::answers::{self, AnswerRoom, AnswerSink};
 use crate::body::{RequestBody, read_body};
 use crate::context::{Context, Slot};
-use crate::core::access::{Caller, Principal};
+use crate::core::access::{Authorization, Caller, Principal, Publish};
 use crate::core::work::Party;
 use crate::metrics::{PublishCount, Source};
 use crate::problem::{Problem, refused};
@@ -207,11 +209,12 @@ impl Api {
             .or(in_scheme.map(|(_, key)| key.trim()))
             .map(Cow::Borrowed)
             .or_else(|| parameter(&head.uri, "api_key").map(Cow::Owned));
-        let (reason, code, message) = match (shown, &settings.api_key) {
-            (Some(shown), Some(key)) if is_key(&shown, key.expose()) => {
+        let (reason, code, message) = match (shown, &settings.api) {
+            (_, centrifuge::Api::Open) => return Ok(()),
+            (Some(shown), centrifuge::Api::WithKey(key)) if is_key(&shown, key.expose()) => {
                 return Ok(());
             }
-            (_, None) => (
+            (_, centrifuge::Api::Off) => (
                 "missing",
                 ErrorCode::MissingSignature,
                 "this app has no api_key, so its server API is off",
@@ -292,7 +295,7 @@ impl Api {
     /// Records a refusal, and returns the error for the backend. `request`: its JSON, or nothing.
     fn error(&self, method: &str, request: &[u8], invalid: Invalid) -> Error {
         let refusal: Refusal = match invalid {
-            Invalid::Method => error::METHOD_NOT_FOUND.into(),
+            Invalid::Method => error::NOT_FOUND.into(),
             Invalid::Json(why) => error::BAD_REQUEST.because(why).into(),
             Invalid::Refused(refusal) => refusal,
         };
@@ -350,10 +353,15 @@ impl Api {
     async fn perform(&self, method: &str, call: Call, has_reader: bool) -> Result<Bytes, Refusal> {
         let (context, app) = (self.context(), &self.app);
         let json = match call {
-            Call::Order(order) => owners::publish(context, Party::Backend, [order], None)
-                .await
-                .remove(0)
-                .map(|_| "{}".into())?,
+            Call::Order(order) => self.order(order, None).await?,
+            Call::Subscribe(order, channel) => {
+                self.order(order, self.position(&channel).await?).await?
+            }
+            // Access ends even if the owner of the channel is away.
+            Call::Unsubscribe(order, channel) => {
+                self.order(order, self.position(&channel).await.unwrap_or_default())
+                    .await?
+            }
             Call::RemoveHistory(authorization) => context
                 .histories
                 .clear(authorization)
@@ -364,6 +372,28 @@ impl Api {
         };
         context.accept(operation(method), app);
         Ok(json)
+    }
+
+    /// The position for an order. Before format 3, no gateway could fetch what follows it.
+    async fn position(
+        &self,
+        channel: &Authorization<Publish>,
+    ) -> Result<Option<Position>, ErrorCode> {
+        let context = self.context();
+        if *context.format.borrow() < Format::Three {
+            return Ok(None);
+        }
+        context.histories.position(channel).await.map(Some)
+    }
+
+    async fn order(
+        &self,
+        mut order: Message,
+        position: Option<Position>,
+    ) -> Result<Bytes, Refusal> {
+        order.content = position.into_iter().fold(order.content, Order::at);
+        let mut results = owners::publish(self.context(), Party::Backend, [order], None).await;
+        results.remove(0).map(|_| "{}".into())
     }
 
     async fn read(&self, call: Call) -> Result<Bytes, Refusal> {
@@ -449,6 +479,7 @@ impl Api {
             "name": id,
             "version": concat!("dunlin ", env!("CARGO_PKG_VERSION")),
             "num_clients": context.admission.connections(),
+            "num_users": subscriptions.users.load(Ordering::Relaxed),
             "num_subs": subscriptions.current.get(),
             "num_channels": subscriptions.active_channels.get(),
             "uptime": context.started.elapsed().as_secs(),

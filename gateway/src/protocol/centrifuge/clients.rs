@@ -14,10 +14,10 @@ use gateway_core::protocol::centrifuge::api::Message;
 use hmac::Mac;
 use hyper::body::Body as _;
 use proto::app::App;
-use proto::app::centrifuge::Settings;
+use proto::app::centrifuge::{ORIGINS_NOT_LISTED, Settings, is_credential};
 use proto::error::ErrorCode;
 use proto::outcome::Operation;
-use proto::time::Timestamp;
+use proto::time::{Timestamp, UnixTime};
 
 use super::messages::EmulationRequest;
 use super::{Form, Opening, Route, Shell, app_of, check_format, named_app, owners, session};
@@ -28,6 +28,7 @@ use crate::context::Context;
 use crate::core::access::Authorization;
 use crate::core::address::Origin;
 use crate::core::limits::Limiter;
+use crate::core::rebalance::Retry;
 use crate::core::token::keyed;
 use crate::core::websocket::MESSAGE_BYTES_MAX;
 use crate::core::work::Party;
@@ -93,6 +94,10 @@ pub(super) async fn connect(
         Request::from_parts(head, Body::empty()),
         form.transport(),
     );
+    // Only SDKs have the transports with commands.
+    if !form.is_unidirectional() {
+        attempt.retry = Retry::WithBackoff;
+    }
     let opened = match form.transport() {
         Transport::Stream => open_stream(&attempt, &app, &settings, form, body).await,
         Transport::WebSocket if !is_websocket => Err(websocket::upgrade_required(
@@ -155,16 +160,18 @@ fn opening(
                 )
             })
             .collect(),
+        has_ping_frames: matches!(form, Form::WebSocket | Form::WebSocketProtobuf)
+            && parameter(&request.uri, "cf_ws_frame_ping_pong")
+                .is_some_and(|value| value == "true"),
+        at: UnixTime::now(),
         ..Opening::default()
     };
-    // Browsers add these by themselves, also for the page of another site.
-    let mut names = opening.headers.iter().map(|(name, _)| name.as_str());
-    if names.any(|name| matches!(name, "cookie" | "authorization"))
+    if opening.headers.iter().any(|(name, _)| is_credential(name))
+        && settings.needs_listed_origins()
         && app.allows_any_origin()
         && origin(&request.headers).is_some()
     {
-        let message = "a proxy of this app gets the credentials of browsers, so allowed_origins must list the origins of its pages";
-        return Err(Problem::new(ErrorCode::ForbiddenOrigin, message));
+        return Err(Problem::new(ErrorCode::ForbiddenOrigin, ORIGINS_NOT_LISTED));
     }
     if form.is_emulated() || form.is_unidirectional() {
         opening.connect = body.or_else(|| parameter(&request.uri, "cf_connect").map(Into::into));

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use futures_util::{StreamExt, stream};
 use gateway_core::protocol::centrifuge::api::Message;
+use gateway_core::protocol::centrifuge::questions::{Found, MISSED_BYTES_MAX};
 use gateway_core::protocol::centrifuge::{Refusal, convert};
 use proto::app::App;
 use proto::channel::{ChannelKey, ChannelName};
@@ -23,7 +24,7 @@ use super::messages::{
 };
 use crate::answers::AnswerRoom;
 use crate::context::Context;
-use crate::core::access::{Authorization, ReadHistory, ReadMembers};
+use crate::core::access::{Authorization, ReadHistory, ReadMembers, Subscribe};
 use crate::core::idempotency::Key;
 use crate::core::limits::Limiter;
 use crate::core::uplink::Order;
@@ -138,6 +139,33 @@ pub(super) async fn history(
     }
 }
 
+/// Reads the messages after a position, at least up to `until`.
+pub(super) async fn missed(
+    context: &Context,
+    authorization: &Authorization<Subscribe>,
+    (mut from, until): (ReadFrom, Offset),
+) -> Result<Found, Refusal> {
+    let mut room = AnswerRoom::new(&context.answers, &authorization.key().app, Party::Clients);
+    let (mut messages, mut bytes) = (Vec::new(), 0);
+    loop {
+        room.reserve_page().await?;
+        let page = context.histories.missed(authorization, from).await?;
+        let of_page: usize = page.iter().map(|(_, message)| message.bytes()).sum();
+        bytes += of_page;
+        if page.gap.is_some() || bytes > MISSED_BYTES_MAX {
+            return Err(error::UNRECOVERABLE.into());
+        }
+        room.add(of_page).await?;
+        messages.extend(page.iter().map(|(at, message)| (at, Arc::clone(message))));
+        from = match (page.next, from) {
+            (Some(next), _) if next.offset >= until => return Ok(Found::Missed(messages, next)),
+            (Some(next), ReadFrom::Delivered(_)) => ReadFrom::Delivered(next),
+            (Some(next), _) => ReadFrom::After(next),
+            (None, _) => return Ok(Found::Missed(messages, page.position)),
+        };
+    }
+}
+
 pub(super) async fn presence(
     context: &Context,
     authorization: &Authorization<ReadMembers>,
@@ -194,7 +222,7 @@ pub(super) struct Occupancy {
     num_clients: u32,
 }
 
-/// The occupied channels that match a pattern, each with its subscribers as far as they are counted.
+/// The occupied channels that match a pattern, each with its subscribers.
 pub(super) async fn channels(
     context: &Context,
     app: &App,

@@ -93,6 +93,7 @@ fn config(limits: Limits) -> Config {
             id: "g".parse().unwrap(),
             incarnation: Incarnation(1),
         },
+        api_listen: None,
         listen: (Ipv4Addr::LOCALHOST, 0).into(),
         tls: None,
         http2: crate::Http2::All,

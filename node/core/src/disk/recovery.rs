@@ -47,6 +47,8 @@ pub struct Recovery {
     namespaces: Arc<Namespaces>,
     rules: u64,
     now: (Timestamp, UnixTime),
+    /// Whether a later entry can keep a publication that is too old by itself.
+    ages_from_latest: bool,
     shards: BTreeMap<ShardId, RecoveredShard>,
     /// The shards whose last copy was dropped. Their labels still exclude earlier fences.
     ended: BTreeSet<ShardId>,
@@ -55,9 +57,11 @@ pub struct Recovery {
 impl Recovery {
     /// Begins without shards. Publications have aged by the wall clock since they were written.
     pub fn new(node: NodeId, namespaces: Arc<Namespaces>, now: (Timestamp, UnixTime)) -> Self {
+        let ages_from_latest = namespaces.iter().any(|it| it.history.ages_from_latest);
         Self {
             node,
             rules: namespaces.durable_digest(),
+            ages_from_latest,
             namespaces,
             now,
             shards: BTreeMap::new(),
@@ -131,7 +135,8 @@ impl Recovery {
                 known.shard.replay(then, record);
             }
             // At once, so that a start never holds more than the process before it.
-            known.shard.age(now, true, &mut Quota(usize::MAX));
+            let at = if self.ages_from_latest { then } else { now };
+            known.shard.age(at, true, &mut Quota(usize::MAX));
         }
         Ok(())
     }
@@ -140,7 +145,9 @@ impl Recovery {
     pub fn finish(mut self) -> impl Iterator<Item = RecoveredShard> {
         self.shards.retain(|shard, _| !self.ended.contains(shard));
         let has_all = self.namespaces.are_replicated_channels_durable();
+        let (now, _) = self.now;
         self.shards.into_values().map(move |mut recovered| {
+            recovered.shard.age(now, true, &mut Quota(usize::MAX));
             recovered.is_partial = !(has_all && recovered.is_on_disk);
             recovered.shard.end_recovery();
             recovered

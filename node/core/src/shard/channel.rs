@@ -264,8 +264,8 @@ impl Channel {
     /// Whether its history has this version of a publisher's epoch, or a later one.
     pub fn has_version(&self, (epoch, number): &(Box<str>, u64)) -> bool {
         let mut kept = self.history.kept(Offset::ZERO..self.head.next()).rev();
-        let last =
-            kept.find_map(|(_, publication)| publication.content()?.keeping().version.as_ref());
+        let last = kept
+            .find_map(|(_, publication)| publication.kept_content()?.keeping().version.as_ref());
         last.is_some_and(|(known, last)| (epoch.is_empty() || epoch == known) && number <= last)
     }
 

@@ -176,8 +176,9 @@ impl<'a> Following<'a> {
     ) -> Result<Option<Verdict>, Refusal> {
         let key = &join.key;
         let had_epoch = self.channels.get(key).is_some() || self.channels.tombstones.contains(key);
-        // A join implies at least one subscriber.
-        let change = self.set_interest(from, key, join.count.max(1), join.version)?;
+        // A client that is sent the sum may not be in the number yet.
+        let subscribers = join.count.max(join.is_counted.into());
+        let change = self.set_interest(from, key, Some(subscribers), join.version)?;
         if change == Change::Stale {
             return Ok(None);
         }
@@ -207,7 +208,7 @@ impl<'a> Following<'a> {
     pub(super) fn leave(&mut self, from: &GatewayRef, leave: &Leave) -> Result<Verdict, Refusal> {
         let key = &leave.key;
         self.tenure.check_fence(leave.fence)?;
-        let change = self.set_interest(from, key, 0, leave.version)?;
+        let change = self.set_interest(from, key, None, leave.version)?;
         self.channels.schedule(self.now, key);
         if change != Change::Ended {
             return Ok(Verdict::Nothing);
@@ -219,11 +220,12 @@ impl<'a> Following<'a> {
         Ok(self.gateways.met(from).check.remove(key))
     }
 
+    /// `subscribers`: `None` if the gateway leaves.
     fn set_interest(
         &mut self,
         from: &GatewayRef,
         key: &ChannelKey,
-        subscribers: u32,
+        subscribers: Option<u32>,
         version: u64,
     ) -> Result<Change, Refusal> {
         for at in 0..self.ended.len() {
@@ -238,8 +240,10 @@ impl<'a> Following<'a> {
         }
         let open = self.channels.open(key, self.tenure, self.replication)?;
         // Not `from`, because each message allocates its own name.
-        Ok(open
-            .change_interest(|interest| interest.set(self.now, &gateway.me, subscribers, version)))
+        Ok(open.change_interest(|interest| match subscribers {
+            Some(0) => interest.linger(&gateway.me, version),
+            count => interest.set(self.now, &gateway.me, count.unwrap_or(0), version),
+        }))
     }
 
     fn end_interest(&mut self, gateway: &GatewayRef, reason: Ending) {

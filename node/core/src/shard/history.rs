@@ -60,6 +60,8 @@ struct Exceptions {
     uncounted: u32,
     /// How many of the last retired publications were uncounted. A client misses nothing with them.
     skipped: u64,
+    /// When the latest counted publication was added. Only valid while uncounted ones follow it.
+    counted_at: Option<Timestamp>,
 }
 
 /// The memory of a publication. The allocator rounds sizes up, by an eighth on average.
@@ -106,12 +108,19 @@ impl History {
                 "offsets are contiguous"
             );
         }
+        // A timer can be late, and what has expired must not become young again.
+        if limits.ages_from_latest {
+            self.expire(now, limits);
+        }
         while publication.is_clear() && (self.retired as usize) < self.ring.len() {
             self.retire();
         }
         self.memory += memory(&publication);
         self.held_memory += memory(&publication);
         self.count(&publication);
+        if self.is_uncounted(&publication) {
+            self.exceptions.get_or_insert_default().counted_at = self.counted_at();
+        }
         if let Some(branch) = branch_of(&publication) {
             self.add_branch(branch);
         }
@@ -191,6 +200,19 @@ impl History {
         for at in self.retired as usize..self.ring.len() {
             self.count(&Arc::clone(&self.ring[at].1));
         }
+        if self.uncounted() > 0 {
+            let mut all = self.ring.iter();
+            let counted = all.rfind(|(_, publication)| !self.is_uncounted(publication));
+            self.exceptions.get_or_insert_default().counted_at = counted.map(|(at, _)| *at);
+        }
+    }
+
+    /// When the latest publication was added that the limits count.
+    fn counted_at(&self) -> Option<Timestamp> {
+        match self.ring.back()? {
+            (_, latest) if self.is_uncounted(latest) => self.exceptions.as_ref()?.counted_at,
+            (at, _) => Some(*at),
+        }
     }
 
     /// Whether no client that returns needs a publication.
@@ -257,11 +279,7 @@ impl History {
 
     /// Retires publications that are too old.
     pub fn expire(&mut self, now: Timestamp, limits: &HistoryLimits) {
-        while self
-            .ring
-            .get(self.retired as usize)
-            .is_some_and(|(at, _)| *at + limits.age <= now)
-        {
+        while self.expires_at(limits).is_some_and(|at| at <= now) {
             self.retire();
         }
         self.trim();
@@ -328,10 +346,19 @@ impl History {
         &self,
         offsets: Range<Offset>,
     ) -> impl DoubleEndedIterator<Item = &(Timestamp, Arc<Publication>)> {
+        self.available(offsets, Audience::Client)
+    }
+
+    /// The same for any audience.
+    pub fn available(
+        &self,
+        offsets: Range<Offset>,
+        audience: Audience,
+    ) -> impl DoubleEndedIterator<Item = &(Timestamp, Arc<Publication>)> {
         let first = self.ring.front().map_or(0, |(_, first)| first.offset.0);
         let place = |offset: Offset| {
             let place = offset.0.saturating_sub(first);
-            place.clamp(self.retired.into(), self.ring.len() as u64) as usize
+            place.clamp(self.begin(audience) as u64, self.ring.len() as u64) as usize
         };
         let start = place(offsets.start);
         self.ring.range(start..place(offsets.end).max(start))
@@ -339,9 +366,9 @@ impl History {
 
     /// When the oldest publication becomes too old.
     pub fn expires_at(&self, limits: &HistoryLimits) -> Option<Timestamp> {
-        self.ring
-            .get(self.retired as usize)
-            .map(|(at, _)| *at + limits.age)
+        let (oldest, _) = self.ring.get(self.retired as usize)?;
+        let latest = limits.ages_from_latest.then(|| self.counted_at()).flatten();
+        Some(latest.map_or(*oldest, |latest| latest.max(*oldest)) + limits.age)
     }
 
     /// The publications after `after`, which must not be later than the last one, `head`.
@@ -538,6 +565,24 @@ mod tests {
     }
 
     #[test]
+    fn a_history_can_age_as_a_whole() {
+        let limits = HistoryLimits {
+            age: Duration::from_secs(1),
+            ages_from_latest: true,
+            ..HistoryLimits::default()
+        };
+        let mut history = History::default();
+        for (offset, now) in [(1, 0), (2, 900), (3, 1_800)] {
+            history.append(Timestamp(now), publication(offset, 1), &limits);
+        }
+        history.expire(Timestamp(2_799), &limits);
+        assert_eq!(since(&history, 0, 3, Audience::Client), Some(vec![1, 2, 3]));
+        // No timer has run since they expired.
+        history.append(Timestamp(2_800), publication(4, 1), &limits);
+        assert_eq!(history.len(), 1);
+    }
+
+    #[test]
     fn an_answer_ends_early_but_never_empty() {
         let mut history = History::default();
         let limits = HistoryLimits {
@@ -607,7 +652,7 @@ mod tests {
             publications in 0_u32..20, age_ms in 1_u64..2_000, bytes in 1_u32..4_000,
             after in 0_u64..80,
         ) {
-            let limits = HistoryLimits { publications, age: Duration::from_millis(age_ms), bytes };
+            let limits = HistoryLimits { publications, age: Duration::from_millis(age_ms), bytes, ages_from_latest: false };
             let mut history = History::default();
             let mut now = 0;
             let mut head = 0;

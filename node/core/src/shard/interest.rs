@@ -41,7 +41,7 @@ struct Row {
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum RowState {
-    /// The gateway has this many subscribers, at least one.
+    /// The gateway has this many subscribers.
     Subscribers(u32),
     /// A tombstone, and when it was made.
     Removed(Timestamp),
@@ -106,13 +106,23 @@ impl Interest {
         count: u32,
         version: u64,
     ) -> Change {
+        let state = match count {
+            0 => RowState::Removed(now),
+            count => RowState::Subscribers(count),
+        };
+        self.set_state(gateway, state, version)
+    }
+
+    /// A gateway follows the channel for a moment after its last subscriber has left.
+    pub fn linger(&mut self, gateway: &GatewayRef, version: u64) -> Change {
+        self.set_state(gateway, RowState::Subscribers(0), version)
+    }
+
+    fn set_state(&mut self, gateway: &GatewayRef, state: RowState, version: u64) -> Change {
         let row = Row {
             gateway: gateway.clone(),
             version,
-            state: match count {
-                0 => RowState::Removed(now),
-                count => RowState::Subscribers(count),
-            },
+            state,
         };
         let after = Some(row.state);
         let before = match self.find(&gateway.id) {

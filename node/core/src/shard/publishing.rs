@@ -68,6 +68,7 @@ impl<'a> Publishing<'a> {
             return Ok(Outcome::Accepted(first));
         }
         if let Some(version) = &content.keeping().version
+            && !content.keeping().is_transient
             && let Some(channel) = self.appender.channels.get(&key)
             && channel.has_version(version)
         {

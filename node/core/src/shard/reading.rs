@@ -10,7 +10,7 @@ use proto::publication::Publication;
 use proto::shard::Fence;
 use proto::time::Timestamp;
 
-use super::history::History;
+use super::history::{Audience, History};
 
 /// Most bytes of a page with several messages, so that it fits into a message on the bus.
 const BYTES_MAX: usize = 400 * 1_024;
@@ -28,6 +28,8 @@ pub(super) struct Reader<'a> {
     limit: PayloadLimit,
     /// For how long the namespace keeps messages.
     age_max: Duration,
+    /// Only gateways get transient messages.
+    audience: Audience,
 }
 
 impl<'a> Reader<'a> {
@@ -39,6 +41,7 @@ impl<'a> Reader<'a> {
             branches: history.kept_branches(),
             limit: PayloadLimit::default(),
             age_max: Duration::ZERO,
+            audience: Audience::Client,
         }
     }
 
@@ -72,6 +75,7 @@ impl<'a> Reader<'a> {
                     .map_or_else(|| position.offset.next(), |_| earliest);
                 self.fill(&mut page, limit, kept(first..end));
             }
+            ReadFrom::Delivered(position) => self.fill_delivered(&mut page, limit, position),
             ReadFrom::Newest => self.fill_backwards(&mut page, limit, end),
             ReadFrom::Before(position) => {
                 page.gap = self.check(position, Offset(position.offset.0.saturating_sub(1)));
@@ -118,6 +122,23 @@ impl<'a> Reader<'a> {
         (!is_continued).then_some(self.other_epoch)
     }
 
+    fn fill_delivered(&self, page: &mut HistoryPage, limit: usize, after: Position) {
+        let (first, end) = (after.offset.next(), self.head.offset.next());
+        let is_continued = || {
+            let mut ends = self.history.branches();
+            ends.any(|(end, epoch)| epoch == after.epoch && after.offset < end)
+        };
+        let is_expired = first < self.history.first(self.head.offset, Audience::Gateway);
+        page.gap = (self.check(after, after.offset).filter(|_| !is_continued()))
+            .or(is_expired.then_some(GapReason::Expired));
+        let entries = self.history.available(first..end, Audience::Gateway);
+        let reader = Self {
+            audience: Audience::Gateway,
+            ..*self
+        };
+        reader.fill(page, limit, entries);
+    }
+
     fn fill_backwards(&self, page: &mut HistoryPage, limit: usize, end: Offset) {
         let earliest = self.earliest();
         self.fill(page, limit, self.history.kept(earliest..end).rev());
@@ -138,7 +159,10 @@ impl<'a> Reader<'a> {
     ) {
         let (mut bytes, mut last) = (0, None);
         for (examined, (_, publication)) in entries.enumerate() {
-            let is_kept = publication.kept_content().is_some();
+            let is_kept = match self.audience {
+                Audience::Gateway => publication.content().is_some(),
+                Audience::Client => publication.kept_content().is_some(),
+            };
             let is_message = is_kept && publication.bytes() <= self.limit.batch();
             bytes += if is_message { publication.bytes() } else { 0 };
             if page.messages.len() == limit

@@ -32,7 +32,7 @@ kinds! {
         "requests_all_refused",
         Impact::Outage,
         "All recent requests of one kind are refused",
-        "`dunlin inspect errors` has the reasons. If they are about access, check the app's secrets, tokens and proxies.",
+        "`dunlin inspect errors` has the reasons. If they are about access, check the app's secrets, tokens, proxies and allowed_origins.",
     )
     .depth(Depth::Symptom);
     /// Many requests are wrong.
@@ -40,6 +40,6 @@ kinds! {
         "requests_refused",
         Impact::Risk,
         "Many requests are refused as wrong",
-        "Check the key, the secret and the clock of the callers.",
+        "For forbidden_origin, check allowed_origins. For signatures and tokens, check the key, the secret and the clock of the callers. `dunlin inspect errors` has details.",
     );
 }

@@ -14,7 +14,7 @@ mod proxy;
 
 pub use client::{Answer, Client};
 pub use connector::{Connector, Link};
-pub use proxy::{Proxies, Proxy};
+pub use proxy::{Proxies, Proxy, is_loopback};
 
 use super::explain;
 

@@ -47,6 +47,15 @@ fn golden_read() {
 }
 
 #[test]
+fn golden_read_of_format_3() {
+    let (key, from, limit) = (key(), ReadFrom::Delivered(position()), 100);
+    let read = QueryKind::Read(Read { key, from, limit });
+    assert_eq!(read.format(), Format::Three);
+    let golden = format!("81a47265616493{KEY}81a964656c697665726564{POSITION}64");
+    check_end(&query(read), &golden);
+}
+
+#[test]
 fn golden_page() {
     let page = HistoryPage {
         fence: Fence(4),

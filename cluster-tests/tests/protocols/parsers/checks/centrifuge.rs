@@ -92,7 +92,9 @@ fn app() -> App {
         ..TokenKeys::default()
     };
     let settings = Settings {
-        api_key: None,
+        api: proto::app::centrifuge::Api::Off,
+        paths: Vec::new(),
+        backend_checks_origin: false,
         api_errors_as_status: false,
         bare_paths: false,
         anonymous: Anonymous::Always,

@@ -51,7 +51,7 @@ fn app(keys: Keys, pattern: Template) -> App {
     let issuer = Issuer {
         name: String::new(),
         keys,
-        audience: Some(("aud".into(), "a".into())),
+        audience: Some(("aud".into(), vec!["a".into()])),
         required: Vec::new(),
         user: "{sub}".parse().unwrap(),
         info: vec!["sub".into(), "/o/t".into()],

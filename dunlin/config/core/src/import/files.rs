@@ -222,6 +222,7 @@ impl Context<'_> {
             arguments: service.arguments(self.server),
             command: service.flags(self.server).to_vec(),
             version: sources.version,
+            image: service.image,
             gaps: service.gaps,
             warnings: service.warnings,
             fills_from_application: false,

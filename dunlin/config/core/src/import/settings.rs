@@ -21,6 +21,8 @@ pub(super) struct Settings {
     /// The words of the command after the program.
     pub command: Vec<String>,
     pub version: Option<Version>,
+    /// The image of its container, or nothing.
+    pub image: String,
     /// Sources of settings that could not be read.
     pub gaps: Vec<String>,
     pub warnings: Vec<String>,

@@ -165,7 +165,13 @@ fn two_connections_of_a_user_are_one_in_the_sample() {
 #[test]
 fn members_receive_a_new_number() {
     let mut bench = with_member(1);
-    let counts = vec![(key(ROOM), 1)];
+    let counts = vec![(
+        key(ROOM),
+        WorkerCount {
+            count: 1,
+            needs_sum: true,
+        },
+    )];
     bench.tell(900, Input::Counts { worker: W, counts });
     let subscribers = Reply::Subscribers(Subscribers {
         shard: ShardId(0),

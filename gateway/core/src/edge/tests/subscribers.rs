@@ -11,7 +11,13 @@ impl Bench {
             0,
             Input::Counts {
                 worker,
-                counts: vec![(key, count)],
+                counts: vec![(
+                    key,
+                    WorkerCount {
+                        count,
+                        needs_sum: true,
+                    },
+                )],
             },
         );
     }

@@ -32,6 +32,10 @@ pub enum Call {
     Broadcast(Broadcast),
     /// A message for the connections of a user.
     Order(Message),
+    /// Such a message that subscribes them to this channel, from its present position on.
+    Subscribe(Message, Authorization<access::Publish>),
+    /// One that unsubscribes them from it, at that position.
+    Unsubscribe(Message, Authorization<access::Publish>),
     Presence(Authorization<ReadMembers>),
     PresenceStats(Authorization<ReadMembers>),
     History(Authorization<ReadHistory>, HistoryRequest),
@@ -159,7 +163,7 @@ fn elements(list: &str) -> impl Iterator<Item = &str> + Send {
 }
 
 /// A command of the older route `/api`.
-#[derive(Debug, Deserialize)]
+#[derive(Debug)]
 pub struct Line {
     pub id: Option<u32>,
     /// In lower case.
@@ -167,12 +171,36 @@ pub struct Line {
     pub params: Option<Box<RawValue>>,
 }
 
+/// The methods by their numbers. Clients that are made from Protobuf leave out the zero.
+const NUMBERED: &str = "publish broadcast unsubscribe disconnect presence presence_stats history \
+                        history_remove channels info rpc subscribe refresh";
+
 /// The commands of older clients, one in each line.
 pub fn lines(body: &str) -> impl Iterator<Item = Result<Line, serde_json::Error>> + Send {
+    #[derive(Deserialize)]
+    #[serde(untagged, expecting = "method: expected a name or a number")]
+    enum Method {
+        Name(String),
+        Number(usize),
+    }
+    fn first() -> Method {
+        Method::Number(0)
+    }
+    #[derive(Deserialize)]
+    struct Fields {
+        id: Option<u32>,
+        #[serde(default = "first")]
+        method: Method,
+        params: Option<Box<RawValue>>,
+    }
     let line = |json: Result<&RawValue, _>| {
-        let mut line: Line = serde_json::from_str(&normalize(json?.get(), FLAT))?;
-        line.method.make_ascii_lowercase();
-        Ok(line)
+        let Fields { id, method, params } = serde_json::from_str(&normalize(json?.get(), FLAT))?;
+        let method = match method {
+            Method::Name(name) => name.to_ascii_lowercase(),
+            Method::Number(at) => NUMBERED.split(' ').nth(at).unwrap_or_default().into(),
+        };
+        let id = id.filter(|id| *id > 0);
+        Ok(Line { id, method, params })
     };
     serde_json::Deserializer::from_str(body)
         .into_iter()
@@ -224,7 +252,8 @@ pub fn call(method: &str, body: &str, caller: Caller<'_>) -> Result<Call, Invali
                 pattern => Call::Channels(pattern),
             }
         }
-        "info" => parse::<BTreeMap<String, serde::de::IgnoredAny>>(body).map(|_| Call::Info)?,
+        // PHP writes its empty parameters as a list.
+        "info" => Call::Info,
         _ => return Err(Invalid::Method),
     })
 }
@@ -252,7 +281,8 @@ fn broadcast(body: &str, app: &App) -> Result<Broadcast, Invalid> {
         .channels
         .map_or(&body[..0], RawValue::get);
     if !channels.is_empty()
-        && (!channels.starts_with('[') || elements(channels).any(|name| !name.starts_with('"')))
+        && (!channels.starts_with('[')
+            || elements(channels).any(|name| !name.starts_with('"') && name != "null"))
     {
         return Err(Invalid::Json("channels: expected a list of names".into()));
     }
@@ -303,18 +333,28 @@ fn order(method: &str, body: &str, caller: Caller<'_>) -> Result<Call, Invalid> 
         }
         Err(invalid) => invalid.to_string(),
         Ok(user) => {
-            if method == "subscribe" || !terms.channel.is_empty() {
-                caller.require::<access::Publish>(&refusal::channel(&terms.channel)?)?;
-            }
+            let has_channel =
+                method == "subscribe" || method == "unsubscribe" && !terms.channel.is_empty();
+            let channel = has_channel
+                .then(|| refusal::channel(&terms.channel))
+                .transpose()?;
+            let channel = channel
+                .map(|channel| caller.require(&channel))
+                .transpose()?;
             let (authorization, content) = (
                 caller.require::<Manage>(&user)?.into(),
                 Order::Api(method, body).content(),
             );
-            return Ok(Call::Order(Message {
+            let order = Message {
                 authorization,
                 content,
                 idempotency_key: String::new(),
-            }));
+            };
+            return Ok(match channel {
+                Some(channel) if method == "subscribe" => Call::Subscribe(order, channel),
+                Some(channel) => Call::Unsubscribe(order, channel),
+                None => Call::Order(order),
+            });
         }
     };
     Err(error::BAD_REQUEST.because(why).into())

@@ -1,4 +1,4 @@
-//! The JSON of backends, with the names of its fields in lower case.
+//! The JSON of backends and clients, with the names of its fields in lower case.
 //!
 //! Centrifugo reads these names without regard to case, and Go and .NET write capitals by default.
 //! An ignored `Error` would admit the client that the backend refuses. Payloads, tags and the names of
@@ -41,6 +41,16 @@ pub(super) const REQUEST: Shape = Shape::Fields(&[
 
 pub(super) const PROXY_ANSWER: Shape =
     Shape::Fields(&[("result", REQUEST), ("error", FLAT), ("disconnect", FLAT)]);
+
+const SUBSCRIBE: Shape = Shape::Fields(&[FILTER]);
+/// The filters inside a filter keep their names.
+const FILTER: (&str, Shape) = ("tf", FLAT);
+
+/// What a client sends to connect, or any other of its requests.
+pub(super) const OF_CLIENT: Shape =
+    Shape::Fields(&[("subs", Shape::MapOf(&SUBSCRIBE)), ("since", FLAT), FILTER]);
+
+pub(super) const COMMAND: Shape = Shape::FieldsOf(&OF_CLIENT);
 
 /// The same JSON with its fields in lower case. Of two equal fields the later counts, unless it is
 /// `null`. Anything but an object is returned as it is, for its reader to refuse.

@@ -19,6 +19,8 @@ pub mod error {
     pub const UNKNOWN_CHANNEL: Code = Code(102, "unknown channel");
     pub const PERMISSION_DENIED: Code = Code(103, "permission denied");
     pub const METHOD_NOT_FOUND: Code = Code(104, "method not found");
+    /// The server API has other words for the same number.
+    pub const NOT_FOUND: Code = Code(104, "not found");
     pub const ALREADY_SUBSCRIBED: Code = Code(105, "already subscribed");
     pub const LIMIT_EXCEEDED: Code = Code(106, "limit exceeded");
     pub const BAD_REQUEST: Code = Code(107, "bad request");

@@ -10,11 +10,11 @@ use bytes::Bytes;
 use proto::app::centrifuge::{Anonymous, Settings};
 use proto::channel::ChannelName;
 use proto::console::Operation;
-use proto::presence::INFO_BYTES_MAX;
 
 use super::broadcasts::CHOSEN;
 use super::codes::{disconnect, error};
 use super::expiry::Expiry;
+use super::library::Library;
 use super::messages::{ConnectRequest, ConnectResult, Push, Reply, SubscribeRequest};
 use super::questions::{Answer, Ask, Found, Then};
 use super::requests::ProxyRequest;
@@ -61,8 +61,7 @@ impl Centrifuge {
         context: &mut Context<'_>,
     ) -> Result<(), Refusal> {
         context.note_library(&request.name, &request.version);
-        // Before 0.19.1 this SDK does not, and it sends no version of its own.
-        self.resubscribes = request.name != "dart";
+        self.library = Library::named(&request.name);
         let channels: Vec<_> = request.subs.keys().cloned().collect();
         self.stage = Stage::Connecting(Box::new(Connecting {
             id,
@@ -171,7 +170,7 @@ impl Centrifuge {
             .transpose()
             .map_err(|why| error::BAD_REQUEST.because(why))?;
         self.user = terms.user.as_str().into();
-        self.take_terms(terms)?;
+        self.take_terms(terms);
         self.expiry = self.expiry_in(valid_for, settings, context.now);
         let session = self.extras.as_ref().map(|extras| &extras.opening.session);
         let session = session
@@ -234,19 +233,13 @@ impl Centrifuge {
     }
 
     /// Takes the info and the meta of a connection, if the terms have them.
-    pub(super) fn take_terms(&mut self, terms: &Terms) -> Result<(), Refusal> {
-        if terms.info().len() > INFO_BYTES_MAX {
-            return Err(error::BAD_REQUEST
-                .because(format!("info has more than {INFO_BYTES_MAX} bytes"))
-                .into());
-        }
+    pub(super) fn take_terms(&mut self, terms: &Terms) {
         if !terms.info().is_empty() {
             self.info = terms.info().clone();
         }
         if !terms.meta.is_empty() {
             self.extras.get_or_insert_default().meta = terms.meta.clone();
         }
-        Ok(())
     }
 
     /// The subscriptions that terms and settings give a connection.
@@ -329,8 +322,17 @@ impl Centrifuge {
             version: concat!("dunlin ", env!("CARGO_PKG_VERSION")).into(),
             expires: lifetime.expires,
             ttl: lifetime.ttl,
-            ping: settings.ping_interval.as_secs() as u32,
-            pong: self.expects_pongs(settings),
+            ping: if self.has_ping_frames() {
+                0
+            } else {
+                settings.ping_interval.as_secs() as u32
+            },
+            pong: self.expects_pongs(settings) && !self.has_ping_frames(),
+            time: self.opened_at.0 / 1_000
+                + context
+                    .now
+                    .since(context.connection.opened_at())
+                    .as_millis() as u64,
             session: opening
                 .map(|opening| opening.session.clone())
                 .unwrap_or_default(),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use proto::channel::ChannelName;
 use proto::outcome::Operation;
+use proto::position::{Offset, Position};
 use proto::publication::Body;
 
 use super::codes::{disconnect, error, unsubscribe};
@@ -46,11 +47,14 @@ impl Centrifuge {
             REPLY_BYTES_MAX.min(context.answer_room)
         };
         let included = subscription.fill(&mut pending, acknowledgement, missed, room, form);
+        let lacking = subscription.lacking(&mut pending, acknowledgement, &missed[..included]);
+        let number = subscription.number;
         let Pending {
             id,
             request,
             mut result,
             is_member,
+            authorization,
             ..
         } = *pending;
         for publication in &result.publications {
@@ -137,6 +141,10 @@ impl Centrifuge {
         if let Some(join) = own_join {
             self.send_push(form.push(join), context);
         }
+        if let (Some(authorization), Some(lacking)) = (authorization, lacking) {
+            self.catch_up(authorization, number, lacking, context);
+        }
+        self.pass(channel, None, context);
         included
     }
 
@@ -200,13 +208,15 @@ impl Centrifuge {
                 ..Push::default()
             };
             self.send_push(self.form.push(push), context);
-        } else if self.resubscribes || self.subscriptions.iter().all(|it| it.is_recoverable) {
+        } else if self.library.resubscribes()
+            || self.subscriptions.iter().all(|it| it.is_recoverable)
+        {
             self.end_position(channel, context);
         }
     }
 
     /// Makes the client subscribe again.
-    fn end_position(&mut self, channel: &ChannelName, context: &mut Context<'_>) {
+    pub(super) fn end_position(&mut self, channel: &ChannelName, context: &mut Context<'_>) {
         self.end_subscription(
             channel,
             unsubscribe::INSUFFICIENT_STATE,
@@ -222,6 +232,28 @@ impl Subscription {
             (Some(Body::Message(content)), Some(filter)) => filter.matches(content),
             (body, _) => matches!(body, Some(Body::Message(_))),
         }
+    }
+
+    /// The positions between which a subscription of the server API lacks publications, if it does. The
+    /// client learns the first. `included`: the steps that the result covers.
+    fn lacking(
+        &mut self,
+        pending: &mut Pending,
+        acknowledgement: Acknowledgement<'_>,
+        included: &[Arc<Broadcast>],
+    ) -> Option<(Position, Position)> {
+        let (ordered, live) = (self.ordered.as_mut()?, acknowledgement.position?);
+        let result = &mut pending.result;
+        if pending.request.recover && result.recovered || !included.is_empty() {
+            ordered.skip_to(included.last().map_or(live, |last| last.position()));
+            return None;
+        }
+        let from = ordered.begin(live);
+        let shown = Some(from.unwrap_or(live)).filter(|_| result.positioned);
+        (result.epoch, result.offset) = shown
+            .map(|it| (it.epoch.to_string(), it.offset.0))
+            .unwrap_or_default();
+        Some((from?, live))
     }
 
     /// Writes the position and the missed publications into the result, while it has room. Returns how
@@ -244,10 +276,17 @@ impl Subscription {
             ..
         } = pending;
         result.recovered = acknowledgement.recovered == Some(true);
+        if !result.recovered {
+            result.publications.clear();
+        } else if !result.publications.is_empty() {
+            // They were gathered before, and begin at the client's own position.
+            position.offset = Offset(request.offset);
+        }
         if let Recover::Rewind(_) = recover {
             let latest = missed.last().map_or(position, |latest| latest.position());
             if request.offset == latest.offset.0 && request.epoch.parse() == Ok(latest.epoch) {
                 (result.epoch, result.offset) = (latest.epoch.to_string(), latest.offset.0);
+                result.recovered &= request.offset > 0;
                 return missed.len();
             }
             result.recovered &= !missed.is_empty();
@@ -280,7 +319,7 @@ impl Subscription {
 mod tests {
     use proto::channel::ChannelKey;
     use proto::content::Content;
-    use proto::position::{Epoch, Offset, Position};
+    use proto::position::Epoch;
     use proto::publication::Publication;
 
     use super::super::messages::SubscribeRequest;

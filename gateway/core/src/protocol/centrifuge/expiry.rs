@@ -18,7 +18,7 @@ use super::{Refusal, Terms};
 use crate::access;
 use crate::access::{Basis, Proof, Rule};
 use crate::protocol::{Action, Context, RequestId};
-use crate::token::Purpose;
+use crate::token::{self, Purpose};
 
 /// The longest `ttl`. The timers of JavaScript end at about 25 days; SDKs know that.
 const TTL_MAX: Duration = Duration::from_secs(365 * 24 * 3_600);
@@ -181,7 +181,7 @@ impl Centrifuge {
                 }
                 return Ok(());
             }
-            Err(Failure::Token(expired @ crate::token::Error::Expired(_))) => {
+            Err(Failure::Token(expired @ (token::Error::Expired(_) | token::Error::Early))) => {
                 return Err(Refusal::from(disconnect::CONNECTION_EXPIRED)
                     .caused_by(Cause::Token(expired.clone().into())));
             }
@@ -220,7 +220,7 @@ impl Centrifuge {
         if terms.expired || valid_for == Some(Duration::ZERO) {
             return Err(disconnect::CONNECTION_EXPIRED.into());
         }
-        self.take_terms(terms)?;
+        self.take_terms(terms);
         self.expiry = self.expiry_in(valid_for, settings, context.now);
         Ok(())
     }
@@ -357,7 +357,7 @@ impl Centrifuge {
                 later => Ok((later, Terms::default())),
             },
             // SDKs get another token, and the subscription keeps its end.
-            Err(Failure::Token(expired @ crate::token::Error::Expired(_))) => {
+            Err(Failure::Token(expired @ (token::Error::Expired(_) | token::Error::Early))) => {
                 Err(Refusal::from(Error {
                     temporary: true,
                     ..error::TOKEN_EXPIRED.into()
@@ -393,7 +393,7 @@ impl Centrifuge {
             (Err(refusal), ..) => return Err(refusal),
             (Ok((expiry, terms)), Some(subscription), _) => {
                 subscription.expiry = expiry;
-                if (1..=proto::presence::INFO_BYTES_MAX).contains(&terms.info().len()) {
+                if !terms.info().is_empty() {
                     subscription.info = terms.info().clone();
                 }
                 let reply = Reply {

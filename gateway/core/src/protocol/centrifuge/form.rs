@@ -2,7 +2,9 @@
 
 use bytes::Bytes;
 use prost::Message;
+use serde_json::value::RawValue;
 
+use super::backend_json::{COMMAND, OF_CLIENT, normalize};
 use super::messages::{Command, ConnectRequest, EmulationRequest, Push, Reply};
 use crate::protocol::Transport;
 use crate::websocket::{binary_frame, text_frame};
@@ -79,7 +81,8 @@ impl Form {
         // serde also reads an array as an object.
         bytes.trim_ascii_start().starts_with(b"{").then_some(())?;
         if self.is_unidirectional() {
-            let connect: ConnectRequest = serde_json::from_slice(bytes).ok()?;
+            let json = normalize(str::from_utf8(bytes).ok()?, OF_CLIENT);
+            let connect: ConnectRequest = serde_json::from_str(&json).ok()?;
             return Some((
                 Command {
                     id: 1,
@@ -89,8 +92,12 @@ impl Form {
                 0,
             ));
         }
-        let mut commands = serde_json::Deserializer::from_slice(bytes).into_iter();
-        let command = commands.next()?.ok()?;
+        let mut commands = serde_json::Deserializer::from_slice(bytes).into_iter::<&RawValue>();
+        let json = commands.next()?.ok()?.get();
+        let command = match json.bytes().any(|byte| byte.is_ascii_uppercase()) {
+            true => serde_json::from_str(&normalize(json, COMMAND)).ok()?,
+            false => serde_json::from_str(json).ok()?,
+        };
         Some((
             command,
             bytes[commands.byte_offset()..].trim_ascii_start().len(),

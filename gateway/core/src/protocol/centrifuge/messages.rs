@@ -146,6 +146,7 @@ messages! {
         8 pong: bool,
         9 session: string,
         10 node: string,
+        11 time: u64,
     }
     SubscribeRequest {
         1 channel: string,

@@ -5,20 +5,22 @@
 use bytes::Bytes;
 use proto::app::centrifuge::Settings;
 use proto::content::{Content, Keeping, ORDER_METHOD, Payload};
+use proto::position::Position;
 use proto::time::UnixTime;
 use serde::Deserialize;
 
 use super::backend_json::{REQUEST, normalize};
-use super::codes::{disconnect, unsubscribe};
+use super::codes::disconnect;
 use super::expiry::Expiry;
 use super::messages::{Disconnect, Push, StreamPosition, SubscribeRequest, nullable};
+use super::ordered::{Beginning, Change};
 use super::session::{Centrifuge, Stage};
-use super::subscription::Origin;
-use super::{Refusal, Terms};
-use crate::access;
-use crate::access::Proof;
+use super::{Refusal, Terms, refusal};
 use crate::broadcast::{self, Broadcast, ORDER};
 use crate::protocol::{Action, CloseReason, Context};
+
+/// The tag with the position of the channel that an order is about.
+const POSITION: &str = "position";
 
 /// A message for sessions.
 #[derive(Debug)]
@@ -37,7 +39,7 @@ pub(super) struct Target {
     client: String,
     #[serde(deserialize_with = "nullable")]
     session: String,
-    #[serde(deserialize_with = "nullable")]
+    #[serde(deserialize_with = "super::terms::texts")]
     whitelist: Vec<String>,
     pub(super) disconnect: Option<Disconnect>,
     recover_since: Option<StreamPosition>,
@@ -67,6 +69,11 @@ pub(in crate::protocol) fn ends_user(order: &Content) -> Option<CloseReason> {
 }
 
 impl Order<'_> {
+    /// Adds the position at which a subscription begins or ends.
+    pub fn at(order: Content, position: Position) -> Content {
+        order.with_tags([(POSITION.into(), position.to_string().into())].into())
+    }
+
     /// The message.
     pub fn content(self) -> Content {
         let content = match self {
@@ -104,13 +111,14 @@ impl Centrifuge {
             (Payload::Text(json), Some(method)) => {
                 // A gateway of 0.2.0 passes the request on as the backend wrote it.
                 let json = &normalize(json, REQUEST);
+                let position = content.tags().get(POSITION).and_then(|it| it.parse().ok());
                 self.attempt(context, |session, settings, context| {
                     match (serde_json::from_str(json), serde_json::from_str(json)) {
                         (Ok(target), Ok(terms)) => session.perform(
                             method,
                             target,
-                            &terms,
-                            publication.accepted_at,
+                            terms,
+                            (publication.accepted_at, position),
                             settings,
                             context,
                         ),
@@ -127,8 +135,8 @@ impl Centrifuge {
         &mut self,
         method: &str,
         target: Target,
-        terms: &Terms,
-        wall: UnixTime,
+        terms: Terms,
+        (wall, position): (UnixTime, Option<Position>),
         settings: &Settings,
         context: &mut Context<'_>,
     ) -> Result<(), Refusal> {
@@ -146,7 +154,7 @@ impl Centrifuge {
         match method {
             "disconnect" => Err(target.end().into()),
             "refresh" => {
-                self.extend(terms, wall, settings, context)?;
+                self.extend(&terms, wall, settings, context)?;
                 let refresh = Some(Expiry::lifetime(self.expiry, context.now));
                 self.send_push(
                     self.form.push(Push {
@@ -157,13 +165,7 @@ impl Centrifuge {
                 );
                 Ok(())
             }
-            "subscribe" if self.subscriptions.get(&terms.channel).is_none() => {
-                if self.subscriptions.len() >= access::subscriptions_max(settings, context.limits) {
-                    return Err(disconnect::CHANNEL_LIMIT.into());
-                }
-                let authorization = self.authorize(&terms.channel, Proof::Order, context)?;
-                let options = access::options(settings, authorization.channel())?;
-                let expiry = Expiry::of_subscription(terms, wall, options, settings, context.now)?;
+            "subscribe" => {
                 let request = target
                     .recover_since
                     .map(|StreamPosition { offset, epoch }| SubscribeRequest {
@@ -172,37 +174,31 @@ impl Centrifuge {
                         epoch,
                         ..SubscribeRequest::default()
                     });
-                self.subscriptions.insert(
-                    authorization.channel().clone(),
-                    Origin::Api,
-                    None,
-                    request.unwrap_or_default(),
-                );
-                self.start(authorization, terms, expiry, settings, context)
+                let channel = refusal::channel(&terms.channel)?;
+                let beginning = Beginning {
+                    terms,
+                    request: request.unwrap_or_default(),
+                    ordered_at: wall,
+                };
+                self.change(
+                    &channel,
+                    Change::Begin(position, beginning.into()),
+                    settings,
+                    context,
+                )
             }
             "unsubscribe" => {
-                let ended = self.subscriptions.iter().filter(|known| {
-                    terms.channel.is_empty() || known.channel.as_str() == terms.channel
-                });
-                for (channel, is_pending) in Vec::from_iter(
-                    ended.map(|known| (known.channel.clone(), known.pending.is_some())),
-                ) {
-                    if is_pending {
-                        self.fail(
-                            &channel,
-                            super::codes::error::PERMISSION_DENIED.into(),
-                            context,
-                        );
-                    } else {
-                        self.end_subscription(
-                            &channel,
-                            unsubscribe::BY_SERVER,
-                            disconnect::FORCE_RECONNECT,
-                            context,
-                        );
-                    }
-                }
-                Ok(())
+                let channels = self.subscriptions.iter().map(|known| &known.channel);
+                let ended =
+                    channels.filter(|it| terms.channel.is_empty() || it.as_str() == terms.channel);
+                let ended = Vec::from_iter(ended.cloned());
+                let end = || match terms.channel.is_empty() {
+                    true => Change::EndOfAll,
+                    false => Change::End(position),
+                };
+                ended
+                    .iter()
+                    .try_for_each(|it| self.change(it, end(), settings, context))
             }
             _ => Ok(()),
         }

@@ -9,8 +9,10 @@ use proto::app::App;
 use proto::app::centrifuge::{Proxy, Settings};
 use proto::channel::ChannelName;
 use proto::content::Content;
+use proto::message::ReadFrom;
 use proto::outcome::Operation;
-use proto::position::Position;
+use proto::position::{Offset, Position};
+use proto::publication::Publication;
 use proto::time::UnixTime;
 use serde::Deserialize;
 
@@ -27,6 +29,9 @@ use crate::work::{Kind, Work};
 
 /// By default, a connection may use the `requests_max` of a proxy divided by this.
 const PROXY_SHARE: usize = 8;
+
+/// Most bytes of missed messages that a session takes at once.
+pub const MISSED_BYTES_MAX: usize = 4 * 1_024 * 1_024;
 
 /// A question, and what the session does with its answer.
 #[derive(Debug)]
@@ -46,6 +51,9 @@ pub enum Ask {
     Proxy(Arc<Proxy>, Bytes, Vec<(String, String)>),
     /// Reads the position of a channel. Answers [`Found::Position`].
     Position(Authorization<Subscribe>),
+    /// Reads the messages from a position on, at least up to this offset. Answers [`Found::Missed`], or
+    /// the error 112 if some are gone, or if they exceed [`MISSED_BYTES_MAX`].
+    Missed(Authorization<Subscribe>, ReadFrom, Offset),
     /// Publishes, once for this idempotency key unless it is empty. This and the rest answer
     /// [`Found::Reply`].
     Publish(Authorization<access::Publish>, Content, String),
@@ -90,7 +98,7 @@ impl Ask {
             }
             Self::Publish(_, content, _) => (Kind::Request, content.bytes()),
             Self::History(..) | Self::Presence(_) => (Kind::Read, 0),
-            Self::Position(_) | Self::PresenceStats(_) => (Kind::Request, 0),
+            Self::Position(_) | Self::Missed(..) | Self::PresenceStats(_) => (Kind::Request, 0),
         };
         Work { kind, bytes }
     }
@@ -109,7 +117,11 @@ pub(super) enum Then {
     Connect,
     Refresh,
     Authorize(ChannelName, u32),
+    /// For the epoch of the client, or for what it has missed.
     Locate(ChannelName, u32),
+    CatchUp(ChannelName, u32),
+    /// Ends such a subscription at the position.
+    End(ChannelName, u32),
     RefreshSubscription(ChannelName, u32),
     Publish(ChannelName, Bytes),
     Rpc,
@@ -131,6 +143,8 @@ pub enum Found {
     /// `None`: the answer has no `result`.
     Terms(Option<Box<Terms>>),
     Position(Position),
+    /// The messages, and the position up to which they are complete.
+    Missed(Vec<(Position, Arc<Publication>)>, Position),
     /// From [`Question::encode`].
     Reply(Bytes),
 }
@@ -155,7 +169,9 @@ impl Failure {
         match self {
             Self::Token(error) => {
                 let refusal: Refusal = match error {
-                    crate::token::Error::Expired(_) => error::TOKEN_EXPIRED.into(),
+                    crate::token::Error::Expired(_) | crate::token::Error::Early => {
+                        error::TOKEN_EXPIRED.into()
+                    }
                     crate::token::Error::KeysUnavailable => error::INTERNAL.into(),
                     _ => invalid.into(),
                 };
@@ -179,7 +195,7 @@ impl Found {
                     .cloned()
                     .unwrap_or_else(|| Terms::of_grant(grant)),
             ),
-            Self::Position(_) | Self::Reply(_) => None,
+            Self::Position(_) | Self::Missed(..) | Self::Reply(_) => None,
         }
     }
 }
@@ -234,9 +250,10 @@ impl Then {
             Self::Connect => (Operation::Connect, None),
             Self::Refresh => (Operation::SignIn, None),
             Self::RefreshSubscription(channel, _) => (Operation::SignIn, Some(channel.as_str())),
-            Self::Authorize(channel, _) | Self::Locate(channel, _) => {
-                (Operation::Subscribe, Some(channel.as_str()))
-            }
+            Self::Authorize(channel, _)
+            | Self::Locate(channel, _)
+            | Self::CatchUp(channel, _)
+            | Self::End(channel, _) => (Operation::Subscribe, Some(channel.as_str())),
             Self::Publish(channel, _) => (Operation::Publish, Some(channel.as_str())),
             Self::Reply(operation, channel) => (*operation, Some(channel.as_str())),
             Self::Rpc => (Operation::Request, None),

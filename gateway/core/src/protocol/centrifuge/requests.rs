@@ -275,6 +275,9 @@ impl Centrifuge {
                 return Err(rule.into());
             }
             _ if request.r#type != 0 => return Err(error::NOT_AVAILABLE.into()),
+            _ if request.data.is_empty() => {
+                return Err(error::BAD_REQUEST.because("data is missing").into());
+            }
             decision => decision,
         };
         if let Err(per_s) = context.connection.admit_publish(context.now) {

@@ -1,5 +1,6 @@
 //! One connection: its state, and which part handles each input.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,12 +8,14 @@ use bytes::Bytes;
 use proto::app::centrifuge::Settings;
 use proto::channel::ChannelName;
 use proto::console::Operation;
-use proto::time::Timestamp;
+use proto::position::Position;
+use proto::time::{Timestamp, UnixTime};
 
 use super::codes::{self, disconnect};
 use super::command::Request;
 use super::connecting::Connecting;
 use super::expiry::Expiry;
+use super::library::Library;
 use super::messages::{Disconnect, Push, Reply};
 use super::questions::{Answer, Ask, Question, Then};
 use super::refusal::Rejection;
@@ -25,6 +28,7 @@ use crate::protocol::{
     Profile, RequestId, Session, Transport,
 };
 use crate::token::Grant;
+use crate::websocket::PING;
 
 /// What the session needs of the HTTP request that opens the connection.
 #[derive(Debug, Clone, Default)]
@@ -37,6 +41,10 @@ pub struct Opening {
     pub node: String,
     /// The headers that proxies get, in lower case.
     pub headers: Vec<(String, String)>,
+    /// Whether it asks for the pings of WebSocket in place of those of this protocol.
+    pub has_ping_frames: bool,
+    /// When it has arrived.
+    pub at: UnixTime,
 }
 
 #[derive(Debug)]
@@ -51,9 +59,8 @@ pub(super) struct Centrifuge {
     /// The parts that few connections have.
     pub(super) extras: Option<Box<Extras>>,
     pub(super) wait: Wait,
-
-    /// Whether its SDK subscribes again after an unsubscribe push that asks for it.
-    pub(super) resubscribes: bool,
+    pub(super) library: Library,
+    pub(super) opened_at: UnixTime,
     /// When the next ping is sent. Until the client is connected, when it is stale.
     pub(super) ping_at: Timestamp,
     /// When the answer to the last ping must have come.
@@ -70,6 +77,8 @@ pub(super) struct Extras {
     pub(super) meta: Bytes,
     /// The token of an issuer, whose patterns open channels.
     pub(super) grant: Option<Arc<Grant>>,
+    /// How far the last subscriptions had come that the server API has ended, the latest first.
+    pub(super) ended: VecDeque<(ChannelName, Position)>,
 }
 
 #[derive(Debug)]
@@ -93,10 +102,13 @@ pub(super) enum Wait {
 
 /// The session of a new client.
 pub fn session(form: Form, opening: Opening) -> Box<dyn Session> {
-    let is_needed =
-        opening.connect.is_some() || !opening.session.is_empty() || !opening.headers.is_empty();
+    let is_needed = opening.connect.is_some()
+        || !opening.session.is_empty()
+        || !opening.headers.is_empty()
+        || opening.has_ping_frames;
     Box::new(Centrifuge {
         form,
+        opened_at: opening.at,
         stage: Stage::New,
         user: Box::default(),
         info: Bytes::new(),
@@ -109,8 +121,7 @@ pub fn session(form: Form, opening: Opening) -> Box<dyn Session> {
             })
         }),
         wait: Wait::Nothing,
-
-        resubscribes: true,
+        library: Library::default(),
         ping_at: Timestamp(0),
         pong_until: None,
         end: None,
@@ -217,6 +228,7 @@ impl Session for Centrifuge {
                     );
                 }
             }
+            Notice::Advanced { channel, position } => self.advanced(channel, position, context),
             Notice::Entered(channel) => self.entered(channel, context),
             Notice::NotJoined { channel, code, .. } => self.fail(channel, code.into(), context),
             _ => {}
@@ -240,7 +252,7 @@ impl Session for Centrifuge {
             Some(_) if broadcast.is_silent() || broadcast.body().is_none() => {
                 self.obey(broadcast, context)
             }
-            _ => self.deliver(broadcast, context),
+            _ => self.step(broadcast, context),
         }
     }
 
@@ -433,7 +445,7 @@ impl Centrifuge {
             Request::Send => Err(disconnect::NOT_AVAILABLE.into()),
             Request::Subscribe(request) => self.subscribe(id, request, settings, context),
             Request::Unsubscribe(channel) => {
-                self.unsubscribe(&channel, context);
+                let ended = self.unsubscribe(&channel, context);
                 self.reply(
                     id,
                     Reply {
@@ -442,6 +454,9 @@ impl Centrifuge {
                     },
                     context,
                 );
+                if let Some(ended) = ended {
+                    self.left(ended, context);
+                }
                 Ok(())
             }
             Request::Refresh(token) => self.refresh(id, token, context),
@@ -470,6 +485,14 @@ impl Centrifuge {
                 self.continue_subscribing(channel, *number, answer, settings, context);
                 Ok(())
             }
+            Then::CatchUp(channel, number) => {
+                self.caught_up(channel, *number, answer, context);
+                Ok(())
+            }
+            Then::End(channel, number) => {
+                self.end_located(channel, *number, answer, context);
+                Ok(())
+            }
             then => request.map_or(Ok(()), |id| {
                 self.request_answered(id, then, answer, context)
             }),
@@ -479,6 +502,12 @@ impl Centrifuge {
     /// Pings also a busy client: most SDKs reset their timer for nothing else.
     fn ping(&mut self, settings: &Settings, context: &mut Context<'_>) -> Result<(), Refusal> {
         let now = context.now;
+        if self.has_ping_frames() {
+            // Any input answers a ping frame.
+            let heard_at = context.activity().heard_at;
+            self.pong_until
+                .take_if(|until| *until <= heard_at + settings.pong_timeout);
+        }
         if self.pong_until.is_some_and(|until| until <= now) {
             if !self.is_waiting() && !context.has_held_input {
                 return Err(disconnect::NO_PONG.into());
@@ -493,7 +522,10 @@ impl Centrifuge {
         match self.stage {
             Stage::New | Stage::Refused => return Err(disconnect::STALE.into()),
             Stage::Connected if self.pong_until.is_none() => {
-                context.send(self.form.encode(&Reply::default()));
+                context.send(match self.has_ping_frames() {
+                    true => Bytes::from_static(PING),
+                    false => self.form.encode(&Reply::default()),
+                });
                 self.pong_until = self
                     .expects_pongs(settings)
                     .then(|| now + settings.pong_timeout);
@@ -501,6 +533,12 @@ impl Centrifuge {
             Stage::Connected | Stage::Connecting(_) => {}
         }
         Ok(())
+    }
+
+    pub(super) fn has_ping_frames(&self) -> bool {
+        self.extras
+            .as_ref()
+            .is_some_and(|extras| extras.opening.has_ping_frames)
     }
 
     pub(super) fn expects_pongs(&self, settings: &Settings) -> bool {

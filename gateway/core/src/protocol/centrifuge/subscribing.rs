@@ -9,16 +9,17 @@ use bytes::Bytes;
 use proto::app::centrifuge::Settings;
 use proto::channel::ChannelName;
 use proto::error::ErrorCode;
+use proto::message::ReadFrom;
 use proto::outcome::Operation;
 use proto::position::{Offset, Position};
-use proto::presence::{INFO_BYTES_MAX, User};
+use proto::presence::User;
 
 use super::broadcasts::{CHOSEN, JSON, PROTOBUF};
 use super::codes::{Code, disconnect, error, unsubscribe};
 use super::expiry::Expiry;
 use super::messages::{Push, SubscribeRequest, SubscribeResult, UnsubscribePush};
-use super::questions::{Answer, Ask, Found, Then};
-use super::refusal::{self, Cause};
+use super::questions::{Answer, Ask, Failure, Found, Then};
+use super::refusal::{self, Cause, Rejection};
 use super::requests::{ProxyRequest, check_proxy_room};
 use super::session::{self, Centrifuge};
 use super::subscription::{Origin, Stage, Subscription};
@@ -143,7 +144,7 @@ impl Centrifuge {
         Ok(self.caller(&channel, proof, context).require(&channel)?)
     }
 
-    /// The token is verified, the proxy has answered, or the position is known.
+    /// The token is verified, or the proxy or the owner has answered.
     pub(super) fn continue_subscribing(
         &mut self,
         channel: &ChannelName,
@@ -160,13 +161,35 @@ impl Centrifuge {
             return;
         };
         let result = match (&answer.result, &mut subscription.pending) {
+            (Err(Failure::Refused(refusal)), Some(pending))
+                if pending.stage == Stage::Gathering && *refusal == error::UNRECOVERABLE.into() =>
+            {
+                pending.recover = Recover::OptIn;
+                self.advance(channel, context);
+                Ok(())
+            }
             (Err(failure), _) => Err(failure.refusal(error::PERMISSION_DENIED)),
+            (Ok(Found::Missed(missed, end)), Some(pending)) => {
+                let filter = subscription.filter.as_deref();
+                let wanted = missed.iter().map(|(_, message)| message).filter(|message| {
+                    filter
+                        .zip(message.content())
+                        .is_none_or(|(filter, content)| filter.matches(content))
+                });
+                let is_protobuf = self.form.is_protobuf();
+                let shown =
+                    wanted.filter_map(|it| convert::publication(channel, it, is_protobuf, true));
+                (pending.result.publications, pending.recover) =
+                    (shown.collect(), Recover::From(*end));
+                self.advance(channel, context);
+                Ok(())
+            }
             (Ok(Found::Position(head)), Some(pending)) => {
                 pending.recover = Recover::From(Position {
                     offset: Offset(pending.request.offset),
                     ..*head
                 });
-                self.advance(channel, context);
+                self.gather(channel, context);
                 Ok(())
             }
             (Ok(found), _) => self.check_terms(channel, found).and_then(|terms| {
@@ -219,11 +242,6 @@ impl Centrifuge {
             return Ok(());
         };
         let request = &mut pending.request;
-        if terms.info().len() > INFO_BYTES_MAX {
-            return Err(error::BAD_REQUEST
-                .because(format!("info has more than {INFO_BYTES_MAX} bytes"))
-                .into());
-        }
         if is_member {
             access::check_info(
                 context.connection.app(),
@@ -278,7 +296,7 @@ impl Centrifuge {
             Ok(epoch) if recoverable && request.recover => {
                 Recover::From(Position { epoch, offset })
             }
-            _ if recoverable || positioned => Recover::OptIn,
+            _ if recoverable || positioned || subscription.ordered.is_some() => Recover::OptIn,
             _ => Recover::No,
         };
         pending.result = SubscribeResult {
@@ -296,9 +314,29 @@ impl Centrifuge {
             let then = Then::Locate(channel.clone(), subscription.number);
             self.ask(Ask::Position(authorization), then, None, context);
         } else {
-            self.advance(channel, context);
+            self.gather(channel, context);
         }
         Ok(())
+    }
+
+    /// Reads first what the client has missed, if its SDK needs all of that in the reply.
+    fn gather(&mut self, channel: &ChannelName, context: &mut Context<'_>) {
+        if self.library.needs_whole_recovery()
+            && let Some(Subscription {
+                pending: Some(pending),
+                number,
+                ordered: None,
+                ..
+            }) = self.subscriptions.get_mut(channel)
+            && let (Recover::From(cursor), Some(authorization)) =
+                (pending.recover, pending.authorization.clone())
+        {
+            pending.stage = Stage::Gathering;
+            let then = Then::Locate(channel.clone(), *number);
+            let ask = Ask::Missed(authorization, ReadFrom::After(cursor), Offset(u64::MAX));
+            return self.ask(ask, then, None, context);
+        }
+        self.advance(channel, context);
     }
 
     /// The owner has confirmed a membership.
@@ -318,6 +356,7 @@ impl Centrifuge {
             pending: Some(pending),
             info,
             filter,
+            ordered,
             wants_joins,
             ..
         }) = self.subscriptions.get_mut(channel)
@@ -336,8 +375,10 @@ impl Centrifuge {
             return context.act(Action::Enter(authorization, user));
         }
         pending.stage = Stage::Subscribing;
-        let is_plain =
-            filter.is_none() && !*wants_joins && matches!(self.stage, session::Stage::Connected);
+        let is_plain = filter.is_none()
+            && ordered.is_none()
+            && !*wants_joins
+            && matches!(self.stage, session::Stage::Connected);
         let encoding = match self.form {
             Form::WebSocket if is_plain => JSON,
             Form::WebSocketProtobuf if is_plain => PROTOBUF,
@@ -384,7 +425,7 @@ impl Centrifuge {
             .map(|ended| ended.origin)
         {
             Some(origin)
-                if origin == Origin::Client && self.resubscribes
+                if origin == Origin::Client && self.library.resubscribes()
                     || code == unsubscribe::BY_SERVER.0 =>
             {
                 let unsubscribe = Some(UnsubscribePush {
@@ -421,9 +462,11 @@ impl Centrifuge {
             );
         }
 
-        let id = self
-            .unsubscribe(channel.as_str(), context)
-            .and_then(|failed| failed.pending?.id);
+        let failed = self.unsubscribe(channel.as_str(), context);
+        let id = failed
+            .as_ref()
+            .and_then(|failed| failed.pending.as_ref()?.id);
+        let stays = id.is_some() && matches!(refusal.rejection, Rejection::Error(_));
         let id = match &self.stage {
             session::Stage::Connecting(connecting) => {
                 context.refuse(
@@ -440,6 +483,9 @@ impl Centrifuge {
             refusal,
             context,
         );
+        if let Some(failed) = failed.filter(|_| stays) {
+            self.left(failed, context);
+        }
     }
 
     /// The owner of a channel has not answered in time.

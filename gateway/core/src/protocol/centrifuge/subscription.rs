@@ -7,6 +7,7 @@ use proto::time::Timestamp;
 
 use super::expiry::Expiry;
 use super::messages::{FilterNode, SubscribeRequest, SubscribeResult};
+use super::ordered::Ordered;
 use crate::access::{Authorization, Basis, Subscribe};
 use crate::protocol::{Recover, RequestId};
 
@@ -30,6 +31,8 @@ pub(super) struct Subscription {
     pub(super) info: Bytes,
     pub(super) expiry: Option<Expiry>,
     pub(super) filter: Option<Box<FilterNode>>,
+    /// Set if the server API has ordered it.
+    pub(super) ordered: Option<Box<Ordered>>,
     pub(super) wants_joins: bool,
     /// What has allowed it. `None`: nothing has yet.
     pub(super) basis: Option<Basis>,
@@ -75,6 +78,8 @@ pub(super) enum Stage {
     Authorizing,
     /// The epoch of its channel, which the client has left out.
     Locating,
+    /// What the client has missed, if its reply must have all of it.
+    Gathering,
     /// Its membership.
     Entering,
     Subscribing,
@@ -155,6 +160,7 @@ impl Subscriptions {
                 info: Bytes::new(),
                 expiry: None,
                 filter: None,
+                ordered: None,
                 wants_joins: false,
                 basis: None,
                 is_recoverable: false,

@@ -1,6 +1,7 @@
 //! What a backend says about a connection or a subscription: in a token, in the answer of a proxy,
 //! or by the server API.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use proto::time::UnixTime;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 
+use super::backend_json::{REQUEST, normalize};
 use super::messages::{nullable, raw};
 use crate::token::Grant;
 
@@ -34,15 +36,15 @@ pub struct Terms {
     b64data: Bytes,
     #[serde(deserialize_with = "nullable")]
     pub channel: String,
-    #[serde(deserialize_with = "nullable")]
+    #[serde(deserialize_with = "texts")]
     pub channels: Vec<String>,
-    #[serde(deserialize_with = "nullable")]
+    #[serde(deserialize_with = "values")]
     pub subs: BTreeMap<String, Self>,
     #[serde(deserialize_with = "json")]
     pub meta: Bytes,
     #[serde(deserialize_with = "nullable")]
     r#override: BTreeMap<String, Option<Switch>>,
-    #[serde(deserialize_with = "nullable")]
+    #[serde(deserialize_with = "values")]
     pub tags: BTreeMap<String, String>,
     #[serde(deserialize_with = "nullable")]
     pub skip_history: bool,
@@ -57,6 +59,7 @@ pub struct Terms {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 struct Switch {
+    #[serde(deserialize_with = "nullable")]
     value: bool,
 }
 
@@ -73,6 +76,11 @@ impl Terms {
             expire_at: Some(grant.exp),
             ..Self::default()
         }
+    }
+
+    /// The same JSON with the names of claims in lower case.
+    pub(crate) fn normalize(claims: &str) -> Cow<'_, str> {
+        normalize(claims, REQUEST)
     }
 
     pub fn info(&self) -> &Bytes {
@@ -95,7 +103,8 @@ impl Terms {
     /// counts.
     pub(super) fn subscriptions(&self) -> impl Iterator<Item = (&String, Self)> {
         let plain = self.channels.iter().map(|name| (name, Self::default()));
-        plain.chain(self.subs.iter().map(|(name, terms)| (name, terms.clone())))
+        let all = plain.chain(self.subs.iter().map(|(name, terms)| (name, terms.clone())));
+        all.filter(|(name, _)| !name.is_empty())
     }
 
     /// An option of the namespace, unless these terms override it.
@@ -115,6 +124,25 @@ fn seconds<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> 
     // A time before 1970 has passed, and must not become "never".
     let whole = |secs: f64| if secs == 0.0 { 0 } else { (secs as u64).max(1) };
     Ok(Option::deserialize(from)?.map(whole))
+}
+
+/// A list of texts. `null` is an empty one, as in Go.
+pub(super) fn texts<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
+    let all: Vec<Option<String>> = nullable(from)?;
+    Ok(all.into_iter().map(Option::unwrap_or_default).collect())
+}
+
+/// The same for the values of a map.
+fn values<'de, D, T>(from: D) -> Result<BTreeMap<String, T>, D::Error>
+where
+    D: Deserializer<'de>,
+    T: Default + Deserialize<'de>,
+{
+    let all: BTreeMap<String, Option<T>> = nullable(from)?;
+    let filled = all
+        .into_iter()
+        .map(|(name, value)| (name, value.unwrap_or_default()));
+    Ok(filled.collect())
 }
 
 fn json<'de, D: Deserializer<'de>>(from: D) -> Result<Bytes, D::Error> {

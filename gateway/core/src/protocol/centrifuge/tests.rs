@@ -32,6 +32,7 @@ fn proxy() -> Option<Arc<Proxy>> {
         emulated_headers: Vec::new(),
         static_headers: Vec::new(),
         binary_encoding: false,
+        is_direct: false,
         include_connection_meta: false,
         requests_max: 1,
         statuses: BTreeMap::new(),
@@ -41,9 +42,11 @@ fn proxy() -> Option<Arc<Proxy>> {
 /// Names without a namespace have these options. No ping is due during a test.
 fn settings(options: Options) -> Settings {
     Settings {
-        api_key: None,
+        api: proto::app::centrifuge::Api::Off,
         api_errors_as_status: false,
         bare_paths: false,
+        paths: Vec::new(),
+        backend_checks_origin: false,
         anonymous: Anonymous::Always,
         ping_interval: Duration::from_secs(3_600),
         pong_timeout: Duration::from_secs(8),

@@ -6,20 +6,27 @@
 //! The first token with a user also identifies the connection, and the command waits until the backend
 //! can reach it.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use proto::channel::{ChannelKind, ChannelName};
 use proto::time::Timestamp;
+use sha2::{Digest, Sha256};
 
 use super::message::ServerMessage;
 use crate::protocol::{Action, Close, CloseReason, Context, Opaque};
-use crate::token::{Error, Grant, Purpose, TOKEN_BYTES_MAX, Verified, Verify};
+use crate::token::{Error, Grant, Purpose, Verified, Verify};
 use crate::work::Work;
 
 /// How long before an expiry the client is asked for a new token.
 const WARNING: Duration = Duration::from_secs(60);
+/// The warning is repeated at half of the remaining time, while this much is left. The libraries of
+/// providers return their stored token until a few seconds before its end.
+const LAST_WARNING: Duration = Duration::from_secs(2);
+/// Of a longer token, a connection keeps only the hash.
+const KEPT_BYTES_MAX: usize = 8 * 1_024;
 /// How long a refusal also answers the next commands with the same token. Otherwise each of them
 /// could wait for a key set.
 const REFUSAL_AGE_MAX: Duration = Duration::from_secs(1);
@@ -32,8 +39,8 @@ pub(super) struct Tokens {
     user: Option<(ChannelName, bool)>,
     /// What tokens have opened. The sign-in has the channel of its user.
     leases: BTreeMap<ChannelName, Lease>,
-    /// The `exp` about which the client was warned.
-    warned: Option<u64>,
+    /// The `exp` about which the client was warned, and when.
+    warned: Option<(u64, Timestamp)>,
 }
 
 #[derive(Debug)]
@@ -86,8 +93,11 @@ impl Tokens {
         signed_in: Option<&ChannelName>,
         context: &mut Context<'_>,
     ) -> Result<Lease, Obstacle> {
-        // All longer tokens get the same refusal.
-        let bytes = &token.as_bytes()[..token.len().min(TOKEN_BYTES_MAX + 1)];
+        let bytes: Cow<'_, [u8]> = match token.len() {
+            ..=KEPT_BYTES_MAX => token.as_bytes().into(),
+            // No text begins with this byte.
+            _ => [&[0xff][..], &Sha256::digest(token)].concat().into(),
+        };
         let lease = match self.latest.as_ref().filter(|(known, _)| **known == *bytes) {
             Some((_, Status::Valid(lease))) if lease.ends_at <= context.now => {
                 let user = lease.grant.user.as_ref().map(|user| Arc::clone(&user.id));
@@ -217,7 +227,10 @@ impl Tokens {
     /// When [`Self::tick`] has something to do.
     pub(super) fn due(&self) -> Option<Timestamp> {
         self.earliest().map(|lease| match self.warned {
-            Some(exp) if exp == lease.grant.exp => lease.ends_at,
+            Some((exp, at)) if exp == lease.grant.exp => match lease.ends_at.since(at) / 2 {
+                half if half < LAST_WARNING => lease.ends_at,
+                half => at + half,
+            },
             _ => lease.warns_at,
         })
     }
@@ -236,7 +249,7 @@ impl Tokens {
         } else {
             let exp = lease.grant.exp;
             context.send(ServerMessage::TokenExpiring { exp }.frame());
-            self.warned = Some(exp);
+            self.warned = Some((exp, context.now));
         }
     }
 

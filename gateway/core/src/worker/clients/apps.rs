@@ -7,6 +7,7 @@ use proto::app::{App, Apps};
 
 use super::{Clients, Task};
 use crate::protocol::{Close, CloseReason};
+use crate::worker::counting::is_listed;
 use crate::workers::ConnectionIndex;
 
 impl<S: io::Write> Clients<S> {
@@ -21,8 +22,9 @@ impl<S: io::Write> Clients<S> {
         };
         match present(open.connection.app(), apps) {
             Ok(app) => {
-                let begins_to_count =
-                    app.subscription_count && !open.connection.app().subscription_count;
+                let old = open.connection.app();
+                let begins_to_count = app.subscription_count && !old.subscription_count
+                    || is_listed(app) && !is_listed(old);
                 open.connection.set_app(Arc::clone(app), now);
                 if begins_to_count {
                     self.queue(index, Task::Recount(Arc::clone(app)));

@@ -98,7 +98,9 @@ fn the_number_follows_although_the_app_does_not_count_subscribers() {
     let reported = |bench: &mut Bench| {
         while bench.worker.tick(NOW, 100, &mut bench.effects) {}
         match bench.worker.next_for_edge() {
-            Some(edge::Input::Counts { counts, .. }) => counts,
+            Some(edge::Input::Counts { counts, .. }) => {
+                Vec::from_iter(counts.into_iter().map(|(key, own)| (key, own.count)))
+            }
             other => panic!("numbers are expected, got {other:?}"),
         }
     };

@@ -105,6 +105,7 @@ fn a_client_stays_if_the_history_would_not_hold_what_it_misses() {
             publications,
             age,
             bytes,
+            ages_from_latest: false,
         };
         let namespace = Namespace {
             pattern: "*".into(),

@@ -26,6 +26,7 @@ fn append(channel: &mut Channel, kept: u32, bodies: impl IntoIterator<Item = Bod
         publications: kept,
         age: Duration::from_secs(1_000_000),
         bytes: u32::MAX,
+        ages_from_latest: false,
     };
     for body in bodies {
         let now = Timestamp(channel.position().offset.next().0 * 1_000);
@@ -202,4 +203,27 @@ proptest! {
         prop_assert_eq!(from, None);
         prop_assert_eq!(read, offsets(&all));
     }
+}
+
+fn transient() -> Body {
+    let keeping = proto::content::Keeping {
+        is_transient: true,
+        version: Some(("".into(), 5)),
+    };
+    Body::Message(Content::new("e", "x").with_keeping(keeping))
+}
+
+#[test]
+fn only_a_gateway_reads_what_no_history_keeps() {
+    for kept in [0, 5] {
+        let channel = channel(kept, [message(1), transient(), message(1)]);
+        let missed = page(&channel, ReadFrom::Delivered(at(1)), 10);
+        assert_eq!((offsets(&missed), missed.gap), (vec![2, 3], None));
+        assert!(!offsets(&page(&channel, ReadFrom::After(at(1)), 10)).contains(&2));
+        assert!(!channel.has_version(&("".into(), 5)));
+    }
+    let mut channel = channel(0, [message(1), message(1)]);
+    channel.release();
+    let late = page(&channel, ReadFrom::Delivered(at(0)), 10);
+    assert_eq!(late.gap, Some(GapReason::Expired));
 }

@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
-use hyper::header::{HeaderValue, PROXY_AUTHORIZATION, USER_AGENT};
+use hyper::header::{HeaderValue, LOCATION, PROXY_AUTHORIZATION, USER_AGENT};
 use hyper::http::response::Parts;
-use hyper::{Request, StatusCode};
+use hyper::{Request, StatusCode, Uri};
 use hyper_util::client::legacy;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use tokio::time::{Instant, timeout_at};
+use url::Url;
 
 use super::{Connector, Proxies, cause, refusal_of_proxy};
 use crate::outgoing::Tls;
@@ -35,6 +36,21 @@ pub struct Answer {
     pub body: Vec<u8>,
     /// Why the body is not whole.
     pub cut: Option<String>,
+}
+
+impl Answer {
+    /// Where the same request should go instead, if that is in the origin of the URL that was `asked`.
+    pub fn redirect_within_origin(&self, asked: &Uri) -> Option<Uri> {
+        let keeps_body = [
+            StatusCode::TEMPORARY_REDIRECT,
+            StatusCode::PERMANENT_REDIRECT,
+        ]
+        .contains(&self.head.status);
+        let location = self.head.headers.get(LOCATION).filter(|_| keeps_body)?;
+        let asked = Url::parse(&asked.to_string()).ok()?;
+        let next = asked.join(location.to_str().ok()?).ok()?;
+        (next.origin() == asked.origin()).then(|| next.as_str().parse().ok())?
+    }
 }
 
 impl Client {

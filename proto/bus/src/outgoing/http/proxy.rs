@@ -125,6 +125,13 @@ impl Proxies {
     }
 }
 
+/// Whether a URL names this machine.
+pub fn is_loopback(url: &Uri) -> bool {
+    let host = url.host().unwrap_or_default().trim_matches(['[', ']', '.']);
+    host.eq_ignore_ascii_case("localhost")
+        || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+}
+
 pub(super) fn is_tls(url: &Uri) -> bool {
     url.scheme_str() == Some("https")
 }

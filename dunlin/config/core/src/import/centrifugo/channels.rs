@@ -3,8 +3,8 @@
 use proto::app::PAYLOAD_BYTES_LIMIT;
 use serde_json::{Value, json};
 
-use super::explanations::{OF_NAMESPACE, UNUSED};
-use super::{APP_ID, COUNT_MAX, Lookup, Proxies, Table, put, table};
+use super::explanations::{OF_NAMESPACE, OF_OLD_NAMESPACE, UNUSED};
+use super::{APP_ID, COUNT_MAX, Lookup, Proxies, Table, Version, put, table};
 use crate::import::Verdict::{Different, NotNeeded, NotSupported};
 
 /// The options that have the same name in Dunlin.
@@ -126,6 +126,9 @@ fn options(old: &mut Lookup, proxies: &mut Proxies, from: &str, name: &str) -> T
         );
     }
     old.explain(from, OF_NAMESPACE);
+    if old.version == Version::Five {
+        old.explain(from, OF_OLD_NAMESPACE);
+    }
     new
 }
 
@@ -136,13 +139,9 @@ fn history(old: &mut Lookup, from: &str) -> Value {
     let age = old.duration(&age_key, "history_age_s", 1_000, 1..=COUNT_MAX);
     let mut new = json!({ "app": APP_ID, "match": "*", "history_publications": 0 });
     if let Some((size, age)) = size.zip(age) {
-        old.note(
-            &age_key,
-            Different,
-            "history_age_s counts for each publication, not from the latest",
-        );
         new["history_publications"] = size.into();
         new["history_age_s"] = age.into();
+        new["history_age_from"] = "latest".into();
         // Centrifugo does not limit the bytes. The factor leaves room for tags and the publisher.
         new["history_bytes"] = HISTORY_BYTES_MAX
             .min(size * 2 * PAYLOAD_BYTES_LIMIT as u64)

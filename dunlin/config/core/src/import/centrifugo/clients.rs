@@ -1,7 +1,8 @@
 //! Who may connect, and the limits of a connection.
 
+use proto::app::centrifuge::{ORIGINS_NOT_LISTED, is_credential};
 use proto::app::origin::AllowedOrigin;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::explanations::{OF_TOKENS, UNUSED};
 use super::{Lookup, Table, put, table};
@@ -54,6 +55,28 @@ pub(super) fn settings(old: &mut Lookup) -> Table {
         put(&mut new, to, namespace);
     }
     new
+}
+
+/// Gives all clients all rights that options can give.
+pub(super) fn open_if_insecure(old: &mut Lookup, centrifuge: &mut Table) {
+    let key = "client.insecure";
+    if !old.is_on(key, "anonymous") {
+        return;
+    }
+    old.note(key, Different, "anonymous = \"always\", and the allow_… options in each namespace; tokens still expire, and $ channels and the # channels of other users still need one");
+    old.warn("EVERY CLIENT MAY CONNECT, SUBSCRIBE, PUBLISH AND READ without a token, as with client.insecure; remove the allow_… options that you do not need");
+    centrifuge["anonymous"] = "always".into();
+    for namespace in centrifuge["namespaces"]
+        .as_array_mut()
+        .into_iter()
+        .flatten()
+    {
+        for action in ["subscribe", "publish", "history", "presence"] {
+            for clients in ["client", "anonymous"] {
+                namespace[format!("allow_{action}_for_{clients}")] = true.into();
+            }
+        }
+    }
 }
 
 fn anonymous(old: &mut Lookup) -> &'static str {
@@ -146,7 +169,7 @@ fn tokens(old: &mut Lookup, from: &str, to: &str) -> Table {
 
 /// Centrifugo compares a pattern with the text of the header. Dunlin also understands other
 /// spellings, such as `example.com`, so those would admit pages that Centrifugo refuses.
-pub(super) fn origins(old: &mut Lookup) -> Vec<String> {
+pub(super) fn origins(old: &mut Lookup, centrifuge: &Table) -> Vec<String> {
     let key = "client.allowed_origins";
     let is_exact = |pattern: &String| {
         (pattern.contains("://") || ["*", "null"].contains(&pattern.as_str()))
@@ -177,6 +200,20 @@ pub(super) fn origins(old: &mut Lookup) -> Vec<String> {
             "allowed_origins lacks entry {entries}; write origins as https://example.com or https://*.example.com"
         );
         old.note(key, Different, &why);
+    }
+    let proxies = centrifuge.get("proxies").and_then(Value::as_object);
+    let lists = proxies
+        .into_iter()
+        .flatten()
+        .filter_map(|(_, proxy)| proxy["http_headers"].as_array());
+    let has_credentials = lists.flatten().filter_map(Value::as_str).any(is_credential);
+    if has_credentials && origins.iter().any(|origin| origin == "*") {
+        old.note(
+            key,
+            Different,
+            "* does not admit pages with credentials; see the warning",
+        );
+        old.warn(ORIGINS_NOT_LISTED);
     }
     if origins.is_empty() {
         old.warn("allowed_origins is empty, so no web page can connect");

@@ -1,13 +1,15 @@
 //! The settings of Centrifugo that have no key in Dunlin.
 
 use crate::import::Verdict;
-use Outcome::Refusal;
+use Outcome::{Outdated, Refusal};
 
 /// What happens if a setting is neither off nor at its default.
 pub(super) enum Outcome {
     Note(Verdict),
     /// The import fails, because access would be wider without the setting.
     Refusal,
+    /// Only versions before 4 have it. The text says what replaces it.
+    Outdated,
 }
 
 /// Keys with spaces between them, their outcome, and why. A key can end with `*` or `=DEFAULT`.
@@ -18,7 +20,6 @@ const DIFFERENT: Outcome = Outcome::Note(Verdict::Different);
 const NOT_SUPPORTED: Outcome = Outcome::Note(Verdict::NotSupported);
 
 const IS_UNUSED: &str = "it belongs to something that is off or left out";
-const INSECURE: &str = "it switches off access checks; `dunlin dev` needs no tokens";
 const NO_FORMAT: &str = "the format of data is not checked; JSON clients get binary data as base64";
 const POSITION: &str = "a client whose position is too old gets `recovered: false`";
 
@@ -72,6 +73,24 @@ pub(super) const OF_NAMESPACE: &[Explanation] = &[
     ),
 ];
 
+/// The options of channels in the files of versions 2 and 3.
+pub(super) const OF_OLD_NAMESPACE: &[Explanation] = &[
+    ("anonymous", Outdated, "use allow_subscribe_for_anonymous"),
+    (
+        "publish subscribe_to_publish",
+        Outdated,
+        "use allow_publish_for_client or allow_publish_for_subscriber",
+    ),
+    ("recover history_recover", Outdated, "use force_recovery"),
+    ("position", Outdated, "use force_positioning"),
+    ("history_lifetime", Outdated, "use history_ttl"),
+    (
+        "protected server_side presence_disable_for_client history_disable_for_client",
+        Outdated,
+        "that is the default now",
+    ),
+];
+
 pub(super) const OF_SERVER: &[Explanation] = &[
     (
         "channel.private_prefix=$ channel.user_boundary=# channel.user_separator=, rpc.namespace_boundary=:",
@@ -79,9 +98,25 @@ pub(super) const OF_SERVER: &[Explanation] = &[
         "Dunlin has only the default, so names with this mark would lose their protection",
     ),
     (
-        "client.insecure client.insecure_skip_token_signature_verify http_api.insecure admin.insecure",
+        "client.insecure_skip_token_signature_verify",
         NOT_SUPPORTED,
-        INSECURE,
+        "signatures are always checked; give Dunlin the secret of the tokens",
+    ),
+    (
+        "admin.insecure",
+        NOT_SUPPORTED,
+        "the dashboard needs no token on a loopback address",
+    ),
+    ("5:secret", Outdated, "rename it to token_hmac_secret_key"),
+    (
+        "5:client_anonymous",
+        Outdated,
+        "use allow_anonymous_connect_without_token",
+    ),
+    (
+        "5:v3_use_offset 5:use_unlimited_history_by_default",
+        Outdated,
+        "update the SDKs",
     ),
     (
         "client.user_id_http_header",
@@ -114,14 +149,6 @@ pub(super) const OF_SERVER: &[Explanation] = &[
         "subjects of NATS are not channels; publish with the server API",
     ),
     (
-        "http_api.handler_prefix=/api emulation.handler_prefix=/emulation websocket.handler_prefix=/connection/websocket \
-         sse.handler_prefix=/connection/sse http_stream.handler_prefix=/connection/http_stream \
-         uni_websocket.handler_prefix=/connection/uni_websocket uni_sse.handler_prefix=/connection/uni_sse \
-         uni_http_stream.handler_prefix=/connection/uni_http_stream",
-        NOT_SUPPORTED,
-        "only the default path is served; let a proxy rewrite it",
-    ),
-    (
         "client.connect_code_to_unidirectional_disconnect.enabled uni_sse.connect_code_to_http_response.enabled \
          uni_http_stream.connect_code_to_http_response.enabled 5:client_connect_code_to_unidirectional_disconnect.enabled \
          5:uni_sse_connect_code_to_http_response.enabled 5:uni_http_stream_connect_code_to_http_response.enabled \
@@ -130,7 +157,12 @@ pub(super) const OF_SERVER: &[Explanation] = &[
         "unidirectional clients get the default codes and messages",
     ),
     (
-        "rpc.ping.enabled init.enabled client.connect_include_server_time",
+        "health.handler_prefix=/health",
+        NOT_SUPPORTED,
+        "the path is always /health",
+    ),
+    (
+        "rpc.ping.enabled init.enabled",
         NOT_SUPPORTED,
         "let your backend answer this",
     ),
@@ -189,7 +221,7 @@ pub(super) const OF_SERVER: &[Explanation] = &[
         "see drain_delay_s and drain_window_s",
     ),
     (
-        "sse.enabled http_stream.enabled uni_sse.enabled uni_http_stream.enabled uni_websocket.enabled http_server.h2c_external",
+        "sse.enabled http_stream.enabled uni_sse.enabled uni_http_stream.enabled uni_websocket.enabled http_server.h2c_external client.connect_include_server_time",
         NOT_NEEDED,
         "it is always on",
     ),

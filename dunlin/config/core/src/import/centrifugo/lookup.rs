@@ -10,7 +10,7 @@ use std::ops::RangeInclusive;
 use serde_json::Value;
 
 use super::explanations::{Explanation, Outcome};
-use super::syntax::{exact_text, flags, milliseconds};
+use super::syntax::{exact_text, flags, is_placeholder, is_reference, milliseconds};
 use super::{Table, Version};
 use crate::import::Verdict::{self, Different, NotNeeded, Taken, Unknown};
 use crate::import::credentials::is_known_default;
@@ -24,6 +24,10 @@ const OFF: [&str; 4] = ["0", "0s", "false", "[]"];
 pub(super) struct Lookup {
     pub version: Version,
     pub import: Import,
+    /// Whether a secret was read.
+    pub has_secret: bool,
+    /// A setting that only versions before 4 have.
+    pub outdated: Option<String>,
     /// By `--flag`, `VARIABLE`, `key.in.file` or `list[name].key`.
     values: BTreeMap<String, Value>,
     /// The names that were looked up, as suggestions for unknown ones.
@@ -37,6 +41,8 @@ impl Lookup {
         let mut lookup = Self {
             version,
             import: Import::default(),
+            has_secret: false,
+            outdated: None,
             values: flags(&settings.command, version),
             known: BTreeSet::new(),
             empty_variables: BTreeSet::new(),
@@ -163,8 +169,19 @@ impl Lookup {
         if values::trim(&secret) != secret {
             self.warn(&format!("{name} begins or ends with white space, which is removed; remove it in your application too"));
         }
-        if is_known_default(&secret) {
+        self.has_secret = true;
+        let variable = self.variable(key);
+        if is_reference(&secret) {
+            self.refuse(key, &format!("it is the name of a variable, and no secret. Name the file that sets {variable}, or set it and add --env"));
+        } else if is_known_default(&secret) {
             self.warn(&format!("{name} is a known default; replace it"));
+        } else if is_placeholder(&secret) {
+            self.note(
+                key,
+                Different,
+                &format!("{to}, but it looks like a placeholder"),
+            );
+            self.warn(&format!("{name} looks like a placeholder; with it, everybody who has read the file has your secret. Name the file that sets {variable}, or add --env"));
         }
         Some(secret)
     }
@@ -336,6 +353,14 @@ impl Lookup {
                                 .note(name, NotNeeded, "it is off, or the default")
                         }
                         Outcome::Note(verdict) => self.import.note(name, *verdict, *why),
+                        Outcome::Outdated => {
+                            self.import.note(
+                                name,
+                                Verdict::NotSupported,
+                                format!("a setting of Centrifugo 2 or 3; {why}"),
+                            );
+                            self.outdated.get_or_insert(name.clone());
+                        }
                         Outcome::Refusal => {
                             self.import.note(name, Verdict::NotSupported, *why);
                             self.errors.insert(name.clone(), (*why).into());
@@ -370,7 +395,7 @@ impl Lookup {
         }
         let unknown: Vec<_> = self.unknown().cloned().collect();
         if unknown.len() == self.values.len() {
-            return Err("no settings of Centrifugo 5 or 6 were found".into());
+            return Err("no settings of Centrifugo 4 to 6 were found".into());
         }
         if !unknown.is_empty() {
             self.warn("unknown settings are left out; check whether one of them restricts access");

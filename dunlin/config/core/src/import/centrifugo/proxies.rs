@@ -1,9 +1,12 @@
 //! The proxies to the backend. Only those that something uses are imported.
 
+use base64::prelude::{BASE64_STANDARD, Engine};
+use proto::app::centrifuge::OWN_HEADERS;
 use serde_json::{Value, json};
 
 use super::explanations::{OF_PROXY, UNUSED};
-use super::{Lookup, Table, Version, put};
+use super::{Lookup, Table, Version, put, table};
+use crate::import::Verdict::Different;
 
 /// The name with which a namespace chooses the proxy of [`KINDS`].
 const DEFAULT: &str = "default";
@@ -147,9 +150,16 @@ fn proxy(old: &mut Lookup, from: &str) -> Table {
         "http.status_to_code_transforms" => "5:proxy_http_status_code_transforms".into(),
         _ => format!("5:proxy_{field}"),
     };
-    let mut new = Table::new();
+    // Centrifugo ignores HTTP_PROXY here.
+    let mut new = table(json!({ "direct": true }));
+    let mut headers = old.mapping(&key("http.static_headers"), "static_headers");
+    headers = headers
+        .into_iter()
+        .filter(|(name, _)| !is_own(name))
+        .map(|(name, value)| (name.to_lowercase(), value))
+        .collect();
     match old.text(&key("endpoint"), "url") {
-        Some(url) if url.starts_with("http://") || url.starts_with("https://") => put(&mut new, "url", Some(url)),
+        Some(url) if url.starts_with("http://") || url.starts_with("https://") => put(&mut new, "url", Some(without_user(url, &mut headers))),
         Some(_) => old.refuse(&key("endpoint"), "gRPC is not supported, as a second way to do the same; give the proxy an endpoint with http:// or https://"),
         None => old.refuse(&key("endpoint"), "this proxy is in use, and needs an endpoint"),
     }
@@ -159,7 +169,18 @@ fn proxy(old: &mut Lookup, from: &str) -> Table {
         old.duration(&key("timeout"), "timeout_ms", 1, 1..=60_000),
     );
     for field in ["http_headers", "emulated_headers"] {
-        let names = old.words(&key(field), field);
+        let mut names = old.words(&key(field), field);
+        names.retain(|name| !is_own(name));
+        if names
+            .iter()
+            .any(|name| headers.contains_key(&name.to_lowercase()))
+        {
+            old.note(
+                &key(field),
+                Different,
+                "static_headers has one of these, and replaces the value of the client",
+            );
+        }
         put(&mut new, field, (!names.is_empty()).then_some(names));
     }
     for field in ["binary_encoding", "include_connection_meta"] {
@@ -169,13 +190,34 @@ fn proxy(old: &mut Lookup, from: &str) -> Table {
             old.is_on(&key(field), field).then_some(true),
         );
     }
-    let headers = old.mapping(&key("http.static_headers"), "static_headers");
     let statuses = statuses(old, &key("http.status_to_code_transforms"));
     for (field, table) in [("static_headers", headers), ("statuses", statuses)] {
         put(&mut new, field, (!table.is_empty()).then_some(table));
     }
     old.explain(from, OF_PROXY);
     new
+}
+
+/// Whether Centrifugo sets a header itself, whatever its settings say.
+fn is_own(name: &str) -> bool {
+    OWN_HEADERS
+        .iter()
+        .chain(&["host"])
+        .any(|own| own.eq_ignore_ascii_case(name))
+}
+
+/// Moves the user and the password of an address into the header that Centrifugo sends for them.
+fn without_user(url: String, headers: &mut Table) -> String {
+    let (scheme, rest) = url.split_once("://").unwrap_or_default();
+    let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
+    let Some((user, _)) = authority.rsplit_once('@') else {
+        return url;
+    };
+    let mut credentials = Vec::from_iter(percent_encoding::percent_decode_str(user));
+    credentials.extend((!user.contains(':')).then_some(b':'));
+    let value = format!("Basic {}", BASE64_STANDARD.encode(credentials));
+    headers.entry("authorization").or_insert(value.into());
+    format!("{scheme}://{}", &rest[user.len() + 1..])
 }
 
 fn statuses(old: &mut Lookup, key: &str) -> Table {

@@ -58,3 +58,47 @@ pub(super) fn milliseconds(mut rest: &str) -> Option<u64> {
     }
     Some(sum.round() as u64)
 }
+
+/// Whether a text is wholly `$UPPER_CASE`. Centrifugo does not expand it.
+pub(super) fn is_reference(text: &str) -> bool {
+    let name = text.trim().strip_prefix('$').unwrap_or_default();
+    name.starts_with(|first: char| first.is_ascii_uppercase() || first == '_')
+        && name
+            .bytes()
+            .all(|byte| matches!(byte, b'A'..=b'Z' | b'0'..=b'9' | b'_'))
+}
+
+/// Whether a secret is probably a note that something else replaces.
+pub(super) fn is_placeholder(secret: &str) -> bool {
+    const STARTS: [&str; 9] = [
+        "overrid",
+        "overwrit",
+        "placeholder",
+        "change",
+        "replace",
+        "example",
+        "dummy",
+        "inject",
+        "xxxx",
+    ];
+    const WORDS: [&str; 8] = [
+        "env",
+        "environment",
+        "your",
+        "here",
+        "todo",
+        "unset",
+        "none",
+        "null",
+    ];
+    let is_wrapped = ["<>", "[]", "{}", "%%", "__", "$)"]
+        .iter()
+        .any(|ends| secret.starts_with(&ends[..1]) && secret.ends_with(&ends[1..]));
+    let lower = secret.to_lowercase();
+    let mut words = lower.split(|letter: char| !letter.is_ascii_alphanumeric());
+    is_wrapped
+        || secret.starts_with('$') && is_reference(&secret.to_uppercase())
+        || secret.starts_with("CENTRIFUGO_")
+        || words
+            .any(|word| WORDS.contains(&word) || STARTS.iter().any(|start| word.starts_with(start)))
+}

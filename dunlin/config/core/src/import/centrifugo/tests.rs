@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::import::Server;
-use crate::import::Verdict::{NotSupported, Taken, Unknown};
+use crate::import::Verdict::{Different, NotNeeded, NotSupported, Taken, Unknown};
 use crate::import::files::{File, Sources};
 
 fn import_as(version: Option<Version>, files: &[(&str, &str)]) -> Result<Import, String> {
@@ -157,7 +157,7 @@ fn each_way_to_define_a_proxy_gives_the_same_one() {
     ] {
         let new = &config(&[("c.yml", &text), (".env", "@VAR_KEY=k")])["apps"][0]["centrifuge"];
         let proxy = json!({
-            "url": "http://b/s", "timeout_ms": 1_500, "http_headers": ["Cookie"],
+            "url": "http://b/s", "direct": true, "timeout_ms": 1_500, "http_headers": ["Cookie"],
             "static_headers": { "x-key": "k" }, "statuses": { "403": { "error": { "code": 103 } } },
         });
         assert_eq!(new["proxies"], json!({ "subscribe": proxy }), "{text}");
@@ -197,9 +197,10 @@ fn a_lost_restriction_or_an_invalid_value_fails_the_import() {
             "key_pem: save",
         ),
         (
-            "api_key: hunter2\ninternal_port: 9000",
-            "CENTRIFUGO_API_EXTERNAL=true",
+            "api_handler_prefix: /",
+            "api_handler_prefix: the server API needs",
         ),
+        ("api_key: $API_KEY", "the file that sets CENTRIFUGO_API_KEY"),
         ("proxy_connect_endpoint: grpc://hunter2", "gRPC"),
         (
             "proxy_publish: true",
@@ -241,8 +242,10 @@ fn a_lost_restriction_or_an_invalid_value_fails_the_import() {
 fn unsupported_settings_are_reported_and_grant_nothing() {
     let plain = of_yaml("usage_stats: {disabled: true}").unwrap().config;
     for (text, name) in [
-        ("client: {insecure: true}", "client.insecure"),
-        ("api_insecure: true", "api_insecure"),
+        (
+            "client: {insecure_skip_token_signature_verify: true}",
+            "client.insecure_skip_token_signature_verify",
+        ),
         ("grpc_api: true", "grpc_api"),
         ("webtransport: {enabled: true}", "webtransport.enabled"),
         ("consumers: [{name: kafka}]", "consumers"),
@@ -299,4 +302,169 @@ fn a_misspelled_setting_gets_a_suggestion() {
         why.ends_with("did you mean namespaces[chat].presence?"),
         "{why}"
     );
+}
+
+#[track_caller]
+fn warning<'a>(import: &'a Import, part: &str) -> Option<&'a String> {
+    import.warnings.iter().find(|text| text.contains(part))
+}
+
+#[test]
+fn placeholders_are_noticed() {
+    for (secret, is_placeholder) in [
+        ("overridden-by-env", true),
+        ("<YOUR KEY>", true),
+        ("$api_key", true),
+        ("__API_KEY__", true),
+        ("d7627bb6-2292-4911-82e1-615c0ed3eebb", false),
+        ("$2y$10$enviable", false),
+    ] {
+        let import = of_yaml(&format!("api_key: '{secret}'")).unwrap();
+        assert_eq!(
+            import.notes["api_key"].0 == Different,
+            is_placeholder,
+            "{secret}"
+        );
+        assert_eq!(
+            warning(&import, "placeholder").is_some(),
+            is_placeholder,
+            "{secret}"
+        );
+    }
+}
+
+#[test]
+fn old_versions_are_noticed_by_image_and_by_keys() {
+    let is_too_old = |image: &str, file| {
+        let compose = format!("services:\n  ws:\n    image: centrifugo/centrifugo:{image}");
+        let import = import_as(None, &[("config.yaml", file), ("compose.yml", &compose)]).unwrap();
+        warning(&import, "DOES NOT WORK").is_some()
+    };
+    assert!(is_too_old("v3.2", "api_key: k"));
+    assert!(is_too_old("latest", "api_key: k\nanonymous: true"));
+    assert!(!is_too_old("v4", "api_key: k"));
+    assert!(!is_too_old("v5.4.1", "api_key: k\nanonymous: true"));
+}
+
+#[test]
+fn the_mounted_file_is_read() {
+    for (mount, command) in [
+        ("./ws/own.json:/centrifugo/config.json:ro", "centrifugo"),
+        ("./ws/own.json:/etc/c.json", "centrifugo -c /etc/c.json"),
+        ("./ws:/centrifugo", "centrifugo --config=own.json"),
+    ] {
+        let compose = format!(
+            "services:\n  ws:\n    image: centrifugo/centrifugo:v6\n    command: {command}\n    volumes: ['{mount}']"
+        );
+        let sources = Sources {
+            files: vec![File {
+                path: "compose.yml".into(),
+                text: compose,
+            }],
+            ..Sources::default()
+        };
+        let text = r#"{"http_server": {"port": 7}}"#;
+        let open = |path: &std::path::Path| Ok(path.ends_with("ws/own.json").then(|| text.into()));
+        let import = Server::Centrifugo.import_files(&sources, &open).unwrap();
+        assert_eq!(import.config["listen"], "0.0.0.0:7", "{mount}");
+    }
+}
+
+#[test]
+fn a_file_that_only_has_the_name_of_the_mounted_one_is_not_read() {
+    let port_with = |name: &str, text: &str| {
+        let sources = Sources {
+            files: vec![File {
+                path: name.into(),
+                text: text.into(),
+            }],
+            ..Sources::default()
+        };
+        let open = |path: &std::path::Path| {
+            let port = ["config.json", "prod.json"]
+                .iter()
+                .position(|name| path.to_str().unwrap().trim_start_matches("./") == *name);
+            Ok(port.map(|at| format!(r#"{{"http_server": {{"port": {}}}}}"#, at + 1)))
+        };
+        let import = Server::Centrifugo.import_files(&sources, &open).ok()?;
+        Some(import.config["listen"].clone())
+    };
+    let compose = |source| {
+        format!(
+            "services:\n  ws:\n    image: centrifugo/centrifugo:v6\n    command: centrifugo -c config.json\n    volumes: ['{source}:/centrifugo/config.json']"
+        )
+    };
+    let image = "FROM centrifugo/centrifugo:v6\nCOPY prod.json /centrifugo/config.json\nCMD [\"centrifugo\", \"-c\", \"config.json\"]";
+    let right = Some(json!("0.0.0.0:2"));
+    assert_eq!(port_with("compose.yml", &compose("/srv/prod.json")), right);
+    assert_eq!(port_with("Dockerfile", image), right);
+    for mount in [
+        "-v $(pwd)/prod.json:",
+        "--mount type=bind,src=./prod.json,dst=",
+    ] {
+        let script = format!(
+            "docker run {mount}/centrifugo/config.json centrifugo/centrifugo:v6 centrifugo -c config.json"
+        );
+        assert_eq!(port_with("run.sh", &script), right, "{mount}");
+    }
+    assert_eq!(port_with("compose.yml", &compose("./gone.json")), None);
+}
+
+#[test]
+fn the_server_api_keeps_its_address_and_paths_their_prefixes() {
+    let text = "http_server: {internal_port: 9000}\nhttp_api: {key: k, handler_prefix: /in/}\nwebsocket: {handler_prefix: ws}";
+    let import = of_yaml(text).unwrap();
+    assert_eq!(import.config["api_listen"], "0.0.0.0:9000");
+    assert_eq!(
+        centrifuge(&import)["paths"],
+        json!({ "api": "/in", "websocket": "/ws" })
+    );
+    let external = of_yaml("internal_port: 9000\napi_key: k\napi_external: true").unwrap();
+    assert!(!external.config.contains_key("api_listen"));
+}
+
+#[test]
+fn insecure_modes_become_their_equivalents_with_a_warning() {
+    let import = of_yaml("client: {insecure: true}\nhttp_api: {insecure: true, key: k}").unwrap();
+    let new = centrifuge(&import);
+    assert_eq!(
+        (&new["anonymous"], &new["api_without_key"]),
+        (&json!("always"), &json!(true))
+    );
+    assert_eq!(new["namespaces"][0]["allow_publish_for_anonymous"], true);
+    assert!(new.get("api_key").is_none());
+    assert!(warning(&import, "EVERY CLIENT").is_some());
+    assert!(warning(&import, proto::app::centrifuge::API_IS_OPEN).is_some());
+}
+
+#[test]
+fn the_user_of_an_endpoint_becomes_a_header() {
+    let text = "proxy_connect_endpoint: 'http://u:p%21@b/c'\nproxy_http_headers: [Host, Content-Type, Cookie]";
+    let sources = Sources {
+        files: vec![File {
+            path: "c.yml".into(),
+            text: text.into(),
+        }],
+        ..Sources::default()
+    };
+    let import = Server::Centrifugo
+        .import_files(&sources, &|_| Ok(None))
+        .unwrap();
+    let proxy = &centrifuge(&import)["proxies"]["connect"];
+    assert_eq!(proxy["url"], "http://b/c");
+    assert_eq!(
+        proxy["static_headers"],
+        json!({ "authorization": "Basic dTpwIQ==" })
+    );
+    assert_eq!(proxy["http_headers"], json!(["Cookie"]));
+}
+
+#[test]
+fn only_the_differences_that_matter_are_reported() {
+    let names_holes = |text| {
+        let all = of_yaml(text).unwrap().differences;
+        all.iter().any(|it| it.starts_with("Offsets have holes"))
+    };
+    assert!(names_holes("history_size: 5\nhistory_ttl: 5s"));
+    assert!(!names_holes("port: 1"));
 }

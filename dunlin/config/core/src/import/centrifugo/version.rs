@@ -1,7 +1,9 @@
 //! The keys of Centrifugo 5. The rest of the import uses those of version 6, and writes `5:` before
 //! a key that only version 5 has.
 
-/// A major version of Centrifugo.
+use super::Lookup;
+
+/// A major version of Centrifugo. The keys of version 4 are those of version 5.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Version {
     Five,
@@ -78,6 +80,29 @@ impl Version {
             (Self::Five, None) => Some(in_five(key)),
         }
     }
+}
+
+/// The major version in the tag of Centrifugo's image.
+pub(super) fn of_image(image: &str) -> Option<u32> {
+    let name = image.split('@').next()?.rsplit('/').next()?;
+    let tag = name.strip_prefix("centrifugo:")?.trim_start_matches('v');
+    tag.split(['.', '-']).next()?.parse().ok()
+}
+
+/// Warns if the image or the keys show that the server does not behave as its settings were read.
+pub(super) fn check(old: &mut Lookup, of_image: Option<u32>) {
+    let evidence = match (of_image, old.outdated.take()) {
+        (Some(number @ ..4), _) => format!("the image is Centrifugo {number}"),
+        (None, Some(key)) => format!("{key} is a setting of Centrifugo 2 or 3"),
+        (Some(number), _) if (number < 6) != (old.version == Version::Five) => {
+            return old.warn(&format!("the image is Centrifugo {number}, which ignores these settings of another version; check that they are the ones in use"));
+        }
+        (Some(4), _) => return old.warn("the image is Centrifugo 4, whose settings are read like those of version 5; clients need SDKs for protocol 2"),
+        _ => return,
+    };
+    old.warn(&format!(
+        "THE RESULT DOES NOT WORK AS IT IS: {evidence}. Its SDKs speak protocol 1, which Dunlin does not serve, so update them. Its channels were open by default, so set allow_subscribe_for_client and the other allow_… options in each namespace"
+    ));
 }
 
 fn in_five(key: &str) -> String {

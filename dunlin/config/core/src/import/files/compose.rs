@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use super::format::Format;
-use super::service::{Build, Service};
+use super::service::{self, Build, Service};
 use super::yaml::{self, items, scalar};
 use super::{Context, File, env_file, manifest, resolve_path};
 use crate::import::variables::{Scope, Syntax, Values, assignment, is_name, merge, unknown};
@@ -122,6 +122,9 @@ impl Definition {
         }
         own.build = other.build.or(own.build.take());
         own.values.extend(other.values);
+        own.volumes.extend(other.volumes);
+        own.mounted.extend(other.mounted);
+        own.working_dir = other.working_dir.or(own.working_dir.take());
         own.includes.extend(other.includes);
         own.gaps.extend(other.gaps);
         own.warnings.extend(other.warnings);
@@ -163,6 +166,8 @@ fn read(
     };
     let mut service = Service::new(name, file);
     service.image = text(&keys["image"]).unwrap_or_default();
+    service.working_dir = text(&keys["working_dir"]);
+    add_mounts(&mut service, document, keys, &text);
     let build = &keys["build"];
     service.build = (!build.is_null()).then(|| {
         let folder = text(build)
@@ -218,6 +223,42 @@ fn read(
         )));
     }
     Ok(read(context, &base_file, &base_document, &base, depth + 1)?.replaced_by(own))
+}
+
+/// Adds the `volumes`, `configs` and `secrets` of a service. A named volume is no path of this machine.
+fn add_mounts(
+    service: &mut Service,
+    document: &Value,
+    keys: &Value,
+    text: &dyn Fn(&Value) -> Option<String>,
+) {
+    let mut mounts = Vec::new();
+    for volume in items(&keys["volumes"]) {
+        let short = text(volume).and_then(|line| service::volume(&line));
+        mounts.extend(short.or(text(&volume["source"]).zip(text(&volume["target"]))));
+    }
+    for (kind, folder) in [("configs", "/"), ("secrets", "/run/secrets/")] {
+        for entry in items(&keys[kind]) {
+            let name = text(entry).or(text(&entry["source"])).unwrap_or_default();
+            let (source, target) = (
+                &document[kind][&name],
+                text(&entry["target"]).unwrap_or(name.clone()),
+            );
+            let base = target.rsplit('/').next().unwrap_or_default().to_owned();
+            service
+                .mounted
+                .extend(text(&source["content"]).map(|content| (base, content)));
+            let target = if target.starts_with('/') {
+                target
+            } else {
+                format!("{folder}{target}")
+            };
+            mounts.extend(text(&source["file"]).map(|file| (file, target)));
+        }
+    }
+    for (source, target) in mounts {
+        service.mount(&source, target);
+    }
 }
 
 /// Reads a mapping, or a list of `NAME=value`. A name without a value is passed on from the scope.

@@ -118,7 +118,7 @@ pub(super) fn read(
         .collect())
 }
 
-/// The file that `--config` names, from a ConfigMap or from beside the file of the service.
+/// The file that `--config` names, from a ConfigMap, a volume, or from beside the file of the service.
 fn of_service(
     context: &Context,
     variables: &Values,
@@ -141,11 +141,29 @@ fn of_service(
     if let Some(text) = service.mounted.get(name) {
         return Ok(Some(File::new(Path::new(name), text)));
     }
+    let default = (context.server == Server::Centrifugo).then_some(name);
+    let mounted = named
+        .as_deref()
+        .or(default)
+        .map(|path| service.mounted_at(path));
+    let mounted = mounted.unwrap_or_default();
+    for local in &mounted {
+        if let Some(text) =
+            (context.open)(local).map_err(|why| format!("{}: {why}", local.display()))?
+        {
+            return Ok(Some(File::new(local, &text)));
+        }
+    }
     let Some(path) = &named else {
         return Ok(None);
     };
-    // The paths of a container are not those of this machine.
-    let local = if service.is_container { name } else { path };
+    // The paths of a container are not those of this machine. A mount can also change the name.
+    let outside = mounted.first().and_then(|file| file.file_name()?.to_str());
+    let local = if service.is_container {
+        outside.unwrap_or(name)
+    } else {
+        path
+    };
     let found = context.find(&resolve_path(&service.file, local))?;
     if found.is_none() {
         service.add_gap(context.server, path, false);

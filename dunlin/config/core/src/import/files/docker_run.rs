@@ -1,6 +1,6 @@
 //! The container that a command line of Docker or Podman starts.
 
-use super::service::Service;
+use super::service::{self, Service};
 use super::{Context, env_file};
 use crate::import::variables::{Values, assignment, is_name, why_unknown};
 
@@ -61,7 +61,19 @@ pub(super) fn container(context: &Context, parent: &Service) -> Option<Service> 
             }
             "name" if why_unknown(value).is_none() => service.name = value.into(),
             "entrypoint" => service.command = vec![value.into()],
-            "v" | "volume" | "mount" => service.is_isolated = false,
+            "w" | "workdir" => service.working_dir = Some(value.into()),
+            "v" | "volume" | "mount" => {
+                service.is_isolated = false;
+                let field = |names: &[&str]| {
+                    let mut fields = value.split(',').filter_map(|field| field.split_once('='));
+                    Some(fields.find(|(name, _)| names.contains(name))?.1)
+                };
+                let long = field(&["source", "src"]).zip(field(&["target", "dst", "destination"]));
+                let short = long.map(|(source, target)| format!("{source}:{target}"));
+                if let Some((source, target)) = service::volume(short.as_deref().unwrap_or(value)) {
+                    service.mount(&source, target);
+                }
+            }
             _ => {}
         }
     }

@@ -1,10 +1,11 @@
 //! The variables and the command of an image, which a service inherits.
 
 use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 
 use super::format::Format;
 use super::service::{Build, Service, is_command_of};
-use super::{Context, File, script, words};
+use super::{Context, File, resolve_path, script, words};
 use crate::import::variables::{Scope, Syntax, Values, assignment, merge};
 
 #[derive(Clone, Default)]
@@ -12,6 +13,8 @@ struct Stage {
     values: Values,
     entrypoint: Vec<String>,
     command: Vec<String>,
+    /// The files that it copies, after their paths in the image.
+    copies: Vec<(String, PathBuf)>,
 }
 
 /// Adds what the service does not set itself, from its own Dockerfile or else from the given ones.
@@ -28,6 +31,7 @@ pub(super) fn apply(context: &Context, service: &mut Service) -> Result<(), Stri
     let (mut places, mut commands) = (Vec::new(), Vec::new());
     for file in &files {
         let stage = read(context, file, &build)?;
+        service.volumes.splice(..0, stage.copies);
         places.push((file.place(), stage.values));
         commands.push([stage.entrypoint, stage.command].concat());
         service.is_isolated = false;
@@ -118,6 +122,15 @@ fn read(context: &Context, file: &File, build: &Build) -> Result<Stage, String> 
                     .values
                     .extend(all.iter().filter_map(|word| assignment(word))),
             },
+            "COPY" | "ADD" if !rest.contains("--from") => {
+                if let [.., source, target] = &all[..]
+                    && Path::new(target).extension().is_some()
+                {
+                    stage
+                        .copies
+                        .push((target.clone(), resolve_path(&file.path, source)));
+                }
+            }
             "ENTRYPOINT" => stage.entrypoint = command(rest),
             "CMD" => stage.command = command(rest),
             _ => {}

@@ -1,6 +1,6 @@
 //! A program with its variables, as a file describes it, and the choice of the one that ran the old server.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use super::{Context, File, resolve_path};
 use crate::import::variables::{Values, merge, unknown, why_unknown};
@@ -20,6 +20,9 @@ pub(super) struct Service {
     pub values: Values,
     /// The keys of ConfigMaps and Secrets, which it may see as files.
     pub mounted: Values,
+    /// The paths in its container at which it sees files or folders of this machine.
+    pub volumes: Vec<(String, PathBuf)>,
+    pub working_dir: Option<String>,
     /// Files from which it takes variables.
     pub includes: Vec<PathBuf>,
     /// Sources of its settings that could not be read.
@@ -96,6 +99,33 @@ impl Service {
         found
     }
 
+    pub(super) fn mount(&mut self, source: &str, target: String) {
+        self.volumes
+            .push((target, resolve_path(&self.file, source)));
+    }
+
+    /// The files of this machine that it may see at a path, the most specific mount first. A relative path
+    /// can be in any mount, because the image may set the working directory.
+    pub(super) fn mounted_at(&self, path: &str) -> Vec<PathBuf> {
+        let path = File::new(
+            &Path::new(self.working_dir.as_deref().unwrap_or_default()).join(path),
+            "",
+        )
+        .path;
+        let local = |(target, source): &(String, PathBuf)| match path.strip_prefix(target) {
+            Ok(rest) => Some((
+                usize::MAX - rest.components().count(),
+                source.join(rest).components().collect(),
+            )),
+            Err(_) if path.is_absolute() => None,
+            Err(_) if Path::new(target).ends_with(&path) => Some((1, source.clone())),
+            Err(_) => Some((0, source.join(&path))),
+        };
+        let mut all = Vec::from_iter(self.volumes.iter().filter_map(local));
+        all.sort_by_key(|(rank, _)| *rank);
+        all.into_iter().rev().map(|(_, file)| file).collect()
+    }
+
     /// The value of the last `--name VALUE` or `--name=VALUE`.
     pub(super) fn option(&self, name: &str) -> Option<String> {
         let mut words = self.command.iter().enumerate().rev();
@@ -165,6 +195,16 @@ impl Service {
         };
         settings(self) == settings(other)
     }
+}
+
+/// The two paths of `SOURCE:TARGET:OPTIONS`. An unknown beginning, such as `$(pwd)`, is left out.
+pub(super) fn volume(text: &str) -> Option<(String, String)> {
+    let known = text
+        .rsplit_once('\0')
+        .map(|(_, rest)| rest.trim_start_matches('/'));
+    let text = known.unwrap_or(text);
+    let (source, rest) = text.split_once(':')?;
+    Some((source.into(), rest.split(':').next()?.into()))
 }
 
 pub(super) fn is_command_of(server: Server, command: &[String]) -> bool {
@@ -263,7 +303,8 @@ fn combine(server: Server, container: Service, mut process: Service) -> Service 
     if !is_command_of(server, &process.command) {
         process.command = container.command;
     }
-    process.build = container.build;
+    (process.build, process.image) = (container.build, container.image);
+    (process.volumes, process.working_dir) = (container.volumes, container.working_dir);
     process.includes.extend(container.includes);
     process.gaps.extend(container.gaps);
     process.warnings.extend(container.warnings);
