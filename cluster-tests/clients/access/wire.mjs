@@ -72,6 +72,11 @@ export class Wire extends Inbox {
     const socket = (this.socket = new WebSocket(`ws://${this.at.host}${path}`, protocols, { perMessageDeflate: false }));
     socket.on("message", (data, isBinary) => this.take(data, isBinary ? (bytes) => protobuf.decodeReplies(bytes) : (bytes) => this.lines(`${bytes}\n`)));
     socket.on("close", (code) => this.ended(code)).on("error", () => {});
+    // A full gateway refuses the upgrade, and the body says why.
+    socket.on("unexpected-response", (_, response) => {
+      if (response.statusCode !== 503) return socket.terminate();
+      response.on("data", (data) => this.take(data, () => [])).on("end", () => socket.terminate());
+    });
     const opened = new Promise((resolve) => socket.once("open", resolve));
     this.write = (data) => opened.then(() => socket.send(data));
     this.close = () => socket.terminate();

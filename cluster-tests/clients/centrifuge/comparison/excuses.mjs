@@ -25,14 +25,14 @@ const isFlaw = ({ flaw }, path) => path.test(flaw?.path ?? "");
 export const HARMLESS = {
   messages: ({ place: { path, ours, theirs } }) => path.endsWith(".error.message") && ours?.startsWith(`${theirs}: `),
   fields: ({ place: { path, ours, theirs } }) =>
-    (/\.(pub|publications\.\d+)\.epoch$/.test(path) && !ours) || (/\.(uptime|publications\.\d+\.version)$/.test(path) && !theirs) || (/\.(meta|conn_info|chan_info)$/.test(path) && ours === undefined && theirs === null) || (path === ".outcome.replies" && ours?.length === 0 && !theirs),
+    (/\.(pub|publications\.\d+)\.epoch$/.test(path) && !ours) || (/\.(uptime|publications\.\d+\.version)$/.test(path) && !theirs) || (/\.(meta|conn_info|chan_info)$/.test(path) && ours === undefined && [null, "null"].includes(theirs)) || (path === ".outcome.replies" && ours?.length === 0 && !theirs),
   info: ({ place: { path, ours } }) => /\.nodes\.0\.(metrics|process)$/.test(path) && !ours,
   offsets: (facts) =>
     (hasHoles(facts) && /\.offset$|\.(result|publish)\.epoch$/.test(facts.place.path)) || (options(channelOf(facts)).force_recovery_mode && /^\.outcome\.(subscribe|connect\.subs\.[^.]*)\.offset$/.test(facts.place.path)),
-  // Centrifugo repeats the join of a subscription that exists. A join that is only late has no excuse.
+  // Centrifugo replaces a subscription that exists, which changes the joins. A join that is only late has no excuse.
   orders: ({ place, step, earlier, isOverdue }) =>
     (place.path.endsWith(".chan_info") && [...earlier, step].some(({ method }) => method === "subscribe")) ||
-    (isOverdue && step.method === "subscribe" && !place.ours && [place.theirs].flat().every((push) => push?.join?.info)),
+    (isOverdue && step.method === "subscribe" && !(place.ours && place.theirs) && [place.ours ?? place.theirs].flat().every((push) => push?.join?.info)),
   refresh: ({ place, earlier }) => /\.(chan|conn)_info$/.test(place.path) && !place.theirs && earlier.some(isRefresh),
   no_history: (facts) => !options(channelOf(facts)).history_size && /\.(recoverable|positioned|epoch|recovered)$/.test(facts.place.path) && !facts.place.ours,
 };
@@ -54,5 +54,4 @@ export const FINAL = {
     (isRefresh(step) && (!theirs.outcome || errorOf(ours) === 109 || (step.flaw && refuses(ours, step) && has(step, /:1000000\b/)))) || [step, earlier.at(-1)].some((one) => isRefresh(one) && ours.clients[one.client].closed === 3010),
   orders: (facts) =>
     has(facts.ours.outcome ?? {}, /3000 to 4999/) || (facts.step.method === "unsubscribe" && isFlaw(facts.step, /channel$/)) || (facts.step.method === "subscribe" && has(facts.step, /recover_since/)),
-  answers: ({ step, ours }) => step.flaw?.where === "answer" && step.flaw.path === "result" && refuses(ours, step),
 };
