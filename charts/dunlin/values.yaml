@@ -49,7 +49,7 @@ serviceAccount:
   # Its annotations.
   annotations: {}
 
-# Apps that are served, with all settings of `[[apps]]`, such as `issuers` and `centrifuge`. They are kept in a Secret. Each secret in them may be `{ secretKeyRef: { name: …, key: … } }`; a missing `secret` of an app is generated. Gateways read changes without a restart.
+# Apps that are served, with all settings of `[[apps]]`, such as `client_events` and `issuers`. They are kept in a Secret. Each secret in them may be `{ secretKeyRef: { name: …, key: … } }`; a missing `secret` of an app is generated. Gateways read changes without a restart.
 apps:
   - id: app-id
     key: app-key
@@ -71,7 +71,7 @@ gateway:
   connectionsMax: 10000
   # More settings for the configuration file, such as `activity_timeout_s`. `apps_database` may be a `secretKeyRef`.
   config: {}
-  # Secret with your own `gateway.toml`, instead of `apps`, `namespaces`, `gateway.connectionsMax` and `gateway.config`.
+  # Secret with your own `gateway.toml`, instead of `apps`, `gateway.connectionsMax` and `gateway.config`. The nodes still get `namespaces`, and pass them on.
   existingSecret: ""
   # Addresses of the proxies in front of the gateways, such as `10.0.0.0/8`, or `none`. Without it, limits per address are off.
   trustedProxies: ""
@@ -110,7 +110,7 @@ gateway:
     loadBalancerClass: ""
     # Addresses that may use the load balancer; by default all.
     loadBalancerSourceRanges: []
-  # Paths of the Centrifuge protocol that the Ingress and the HTTPRoute also lead to the gateways; by default `/connection` and `/emulation` if one of `apps` has `centrifuge`. Add `/api` for backends outside the cluster.
+  # Paths of the Centrifuge protocol that the Ingress and the HTTPRoute also lead to the gateways; by default `/connection` and `/emulation` if one of `apps` has `bare_paths` or a table `centrifuge`. Add `/api` for backends outside the cluster.
   centrifugePaths: null
   ingress:
     # Whether to create an Ingress.

@@ -228,7 +228,7 @@ fn hand_to_links(bencher: Bencher<'_, '_>, gateways: u64) {
         incarnation: Incarnation(1),
     };
     let map = ShardMap::standalone(ClusterUuid(1), 0, me.clone());
-    let mut outbound = Outbound::new(me, 0, Arc::new(map));
+    let mut outbound = Outbound::new(me, Namespaces::default().digests(), Arc::new(map));
     let mut interest = Interest::default();
     for number in 0..gateways {
         let gateway = GatewayRef {

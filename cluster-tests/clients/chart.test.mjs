@@ -360,6 +360,16 @@ withHelm("Centrifuge clients reach the gateways, and gateways their key sets and
   assert.deepEqual(find(other, "NetworkPolicy", "gateway").spec.policyTypes, ["Ingress"]);
 });
 
+withHelm("a plain app can turn Centrifuge off or ask for its bare paths, and nodes pass on client_history", async () => {
+  const ingress = { "gateway.ingress.enabled": true, "gateway.ingress.path": "/app", "networkPolicy.enabled": true, "networkPolicy.egress": true };
+  for (const [settings, expected] of [[{ centrifuge: false }, 1], [{ centrifuge: true }, 1], [{ bare_paths: true }, 3]]) {
+    const all = await objects({ values: { ...ingress, apps: [{ id: "a", key: "b", ...settings }] } });
+    assert.equal(find(all, "Ingress", "gateway").spec.rules[0].http.paths.length, expected);
+  }
+  const all = await objects({ values: { "gateway.existingSecret": "own", namespaces: [{ match: "a", client_history: "none" }] } });
+  assert.match(JSON.stringify(find(all, "ConfigMap", "node")), /client_history/);
+});
+
 withHelm("invalid settings of issuers, Centrifuge and client_history are refused", async () => {
   const app = (settings) => ({ apps: [{ id: "a", key: "b", ...settings }] });
   for (const [values, named] of [

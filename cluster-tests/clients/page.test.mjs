@@ -183,7 +183,7 @@ test("Centrifuge clients need no setup: bare paths, no token, any namespace", as
   assert.equal((await subscription.sdk.presenceStats()).numClients, 1);
 });
 
-unless(!process.env.DUNLIN && "DUNLIN is not set")("the banner names the Centrifuge protocol only if it is served", async (t) => {
+unless(!process.env.DUNLIN && "DUNLIN is not set")("the banner has the addresses of the Centrifuge protocol that production has too", async (t) => {
   const banner = async (...flags) => {
     const dev = spawn(process.env.DUNLIN, ["dev", "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0", ...flags], { env: {} });
     t.after(() => dev.kill("SIGKILL"));
@@ -191,8 +191,8 @@ unless(!process.env.DUNLIN && "DUNLIN is not set")("the banner names the Centrif
     dev.stdout.on("data", (text) => printed.push(text));
     return printed.when("the banner", (parts) => parts.join("").includes("Ctrl-C") && parts.join(""), 30_000);
   };
-  assert.match(await banner(), /ws:\/\/127.0.0.1:\d+\/connection\/websocket.*app-secret.*token-secret/s);
-  assert.doesNotMatch(await banner("--app", "a:b:c"), /Centrifuge/);
+  assert.match(await banner(), /ws:\/\/127.0.0.1:\d+\/app\/app-key\/connection\/websocket.*\/apps\/app-id\/api/s);
+  assert.match(await banner("--app", "a:b:c"), /\/app\/b\/connection\/websocket.*\/apps\/a\/api/s);
 });
 
 test("the links lead to the manual", async (t) => {

@@ -110,6 +110,9 @@ impl<C: AppsConfig> CombinedServer<'_, C> {
         let started = started.await?;
         let (address, hurry) = (started.gateway.address, Arc::clone(&started.gateway.hurry));
         let mut serves = started.gateway.ready.clone();
+        if self.role == Role::Dev {
+            tokio::spawn(crate::dev::report_leniency(started.part.apps.clone()));
+        }
 
         let status = json!({
             "mode": me.id.as_str(),
@@ -139,10 +142,9 @@ impl<C: AppsConfig> CombinedServer<'_, C> {
             Some(data) => data.take_saved(&namespaces).map_err(roles::node::failed)?,
             None => SavedShards::default(),
         };
-        // The log of a durable server has everything already.
-        let checkpoint = data.as_ref().filter(|_| !namespaces.has_only_durable());
         let node = prepared.start(me, saved, node_shutdown).await?;
-        let shards = node.workers.clone();
+        // The log of a durable server has everything already.
+        let shards = (!namespaces.has_only_durable()).then(|| node.workers.clone());
         let (ended, mut first_ended) = mpsc::channel::<()>(1);
         let gateway = tokio::spawn(report_end(started.gateway.join(), ended.clone()));
         let mut node = tokio::spawn(report_end(node.join(), ended));
@@ -155,9 +157,9 @@ impl<C: AppsConfig> CombinedServer<'_, C> {
         };
         tracing::info!("shutting down");
         let _ = stop.send(true);
-        if by_signal && data.is_some() {
+        if by_signal && let Some(data) = &data {
             let saved = tokio::select! {
-                saved = save(checkpoint, &shards) => saved,
+                saved = save(data, shards.as_ref()) => saved,
                 _ = signals.next() => Err("a second signal has arrived".into()),
             };
             hurry.notify_one();
@@ -194,11 +196,15 @@ fn readiness(serves: watch::Receiver<bool>) -> Readiness {
     Arc::new(move || serves.borrow().then_some(()).ok_or(why_not.into()))
 }
 
-async fn save(checkpoint: Option<&Single>, shards: &node::Workers) -> Result<(), String> {
+/// Without shards, the checkpoint only tells the next start that this stop was no crash.
+async fn save(data: &Single, shards: Option<&node::Workers>) -> Result<(), String> {
     tokio::time::sleep(LAST_PUBLICATIONS).await;
-    match checkpoint {
-        Some(data) => data.save_shards(shards.rest().await).await,
-        None => Ok(()),
+    match shards {
+        Some(shards) => data.save_shards(shards.rest().await).await,
+        None => data.save_shards(Vec::new()).await.or_else(|why| {
+            tracing::warn!(%why, "the next start will report this stop as a crash");
+            Ok(())
+        }),
     }
 }
 

@@ -1,6 +1,9 @@
 //! `dunlin dev`: one process that needs no setup and stores nothing, with a page to try it.
 
+use std::collections::HashSet;
 use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
 
 use dunlin_admin::Role;
 use dunlin_config::Dev;
@@ -8,10 +11,15 @@ use dunlin_config::environment::Variables;
 use dunlin_config::exit::Failure;
 use dunlin_config::flags::Flags;
 use dunlin_config::reload::Source;
-use proto::app::Apps;
+use proto::app::leniency::Leniency;
+use proto::app::{App, Apps};
+use tokio::sync::watch;
 
 use crate::combined::CombinedServer;
 use crate::process;
+
+/// How often the requests are looked for that only `dunlin dev` allows.
+const LENIENCY_PERIOD: Duration = Duration::from_millis(500);
 
 pub(crate) fn run(flags: &Flags<Dev>, variables: &Variables) -> Result<(), Failure> {
     let (config, source) = Source::open(flags)?;
@@ -33,6 +41,23 @@ pub(crate) fn run(flags: &Flags<Dev>, variables: &Variables) -> Result<(), Failu
         };
         combined.serve(|clients, admin| greet(clients, admin, &config))
     })
+}
+
+/// Logs once for each rule that a request was allowed which production would refuse.
+pub(crate) async fn report_leniency(apps: watch::Receiver<Arc<Apps>>) {
+    let (mut reported, mut ticks) = (HashSet::new(), tokio::time::interval(LENIENCY_PERIOD));
+    loop {
+        ticks.tick().await;
+        let apps = Arc::clone(&apps.borrow());
+        let leniencies = apps.iter().filter_map(|app| app.leniency.as_deref());
+        for (rule, request) in leniencies.flat_map(Leniency::broken) {
+            if reported.insert(rule.clone()) {
+                tracing::warn!(
+                    "dunlin dev allows {request}, but `dunlin server --app` does not: {rule}"
+                );
+            }
+        }
+    }
 }
 
 /// Prints the addresses and the first commands to try.
@@ -91,23 +116,19 @@ fn greet(clients: SocketAddr, admin: SocketAddr, config: &Dev) {
     ));
 }
 
-/// The paragraph about the app that has the bare paths of the Centrifuge protocol, if one has.
+/// The paragraph about the Centrifuge protocol of the first app.
 fn centrifuge(clients: SocketAddr, config: &Dev) -> String {
-    let apps = &config.clients.apps;
-    if Apps::new(apps.iter().map(|app| app.app()))
-        .of_bare_paths()
-        .is_none()
-    {
+    let app = config.clients.apps[0].app();
+    let Some(settings) = &app.centrifuge else {
         return String::new();
-    }
-    let scheme = config.clients.scheme().replace("http", "ws");
-    let secrets = match &apps[..] {
-        [app] if app.has_development_centrifuge() => format!(
-            ", also without a token.\nTheir server API has the key {}, and their tokens the secret {}",
-            Dev::SECRET,
-            Dev::TOKEN_SECRET
-        ),
-        _ => String::new(),
     };
-    format!("Centrifuge SDKs connect to {scheme}://{clients}/connection/websocket{secrets}.\n\n")
+    let (scheme, App { id, key, .. }) = (config.clients.scheme(), &app);
+    let api = match settings.accepts_app_credentials() {
+        true => format!("/apps/{id}/api, with the app's secret as its key"),
+        false => format!("/app/{key}/api"),
+    };
+    format!(
+        "Centrifuge SDKs connect to {}://{clients}/app/{key}/connection/websocket.\nTheir server API is at {scheme}://{clients}{api}.\n\n",
+        scheme.replace("http", "ws")
+    )
 }

@@ -45,9 +45,6 @@ async fn serve(
 ) -> Result<(), Failure> {
     let mut signals = Signals::listen()?;
     process::warn_about_file_limit(&config.clients);
-    if let Some(keys) = config.unused_keys() {
-        tracing::warn!("{keys}");
-    }
     let (stop, shutdown) = watch::channel(false);
     let (stop_admin, admin_shutdown) = watch::channel(false);
     let (leave, mut leave_requests) = mpsc::channel(1);

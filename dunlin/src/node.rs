@@ -43,9 +43,6 @@ pub(crate) fn run(flags: &Flags<Node>, variables: &Variables) -> Result<(), Fail
 
 async fn serve(config: Node, tokens: Option<Arc<Tokens>>) -> Result<(), Failure> {
     let mut signals = Signals::listen()?;
-    if let Some(keys) = config.unused_keys() {
-        tracing::warn!("{keys}");
-    }
     let (stop, shutdown) = watch::channel(false);
     let (stop_membership, membership_shutdown) = watch::channel(false);
     crate::private_files::restrict(&config.storage.data);

@@ -9,6 +9,7 @@ use clap::{Args, Command, ValueEnum};
 use dunlin_admin::telemetry::{self, Exporter};
 use dunlin_config::exit::{Exit, Failure};
 use gateway::protocol::CloseReason;
+use gateway::protocol::centrifuge::codes::{Code, MEANINGS};
 use gateway::protocol::pusher::close;
 use prometheus::Registry;
 use prometheus::proto::{MetricFamily, MetricType};
@@ -222,6 +223,14 @@ fn errors() -> String {
         if let Some(meaning) = close::meaning(reason) {
             let _ = writeln!(page, "| {} | {meaning} |", close::code(reason));
         }
+    }
+    page.push_str(
+        "\n## Centrifuge\n\nCodes below 2000 are errors in the reply to a command or a method of the server API. Those below 3000 end a subscription, and the others \
+         the connection. SDKs subscribe again from 2500 on, and connect again below 3500. Proxies and the server API can choose further codes.\n\n\
+         | code | words | meaning |\n|---|---|---|\n",
+    );
+    for (Code(code, words), meaning) in MEANINGS {
+        let _ = writeln!(page, "| {code} | {words} | {meaning} |");
     }
     page
 }

@@ -25,6 +25,7 @@ fn flags_and_variables_are_read_without_what_stands_around_them() {
         ("compression", "yes"),
         ("http2", "requests"),
         ("durable", "yes"),
+        ("client-events", "yes"),
         ("mastodon", "yes"),
         ("metrics-listen", "127.0.0.1:1"),
         ("metrics-names", "soketi"),

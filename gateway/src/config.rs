@@ -48,7 +48,7 @@ pub struct Config {
     pub limits: Limits,
     /// Limits of data that waits for slow clients.
     pub outbox: OutboxLimits,
-    /// Defines by channel what happens to clients that read too slowly.
+    /// The namespaces of its own file. They are combined with those of the nodes.
     pub namespaces: Namespaces,
     /// How long clients are accepted after the shutdown has begun.
     pub drain_delay: Duration,

@@ -13,12 +13,12 @@ use hyper::upgrade::OnUpgrade;
 use proto::app::{App, Apps};
 use proto::error::ErrorCode;
 use proto::format::Format;
+use proto::rules::RuleBook;
 use tokio::sync::watch;
 
 use crate::admission::SharedAdmission;
 use crate::backends::Backends;
 use crate::config::{Config, Mode};
-use crate::core::access::{Caller, Principal};
 use crate::core::address::client_address;
 use crate::core::admission::Refusal;
 use crate::core::token::{Grant, Purpose};
@@ -41,6 +41,7 @@ pub(crate) struct Context {
     pub(crate) tokens: Tokens,
     /// The format of the cluster.
     pub(crate) format: watch::Receiver<Format>,
+    pub(crate) book: watch::Receiver<Arc<RuleBook>>,
     pub(crate) admission: SharedAdmission,
     /// Limits the bodies of all requests together.
     pub(crate) bodies: SharedLedger,
@@ -95,9 +96,9 @@ impl Context {
         Problem::new(ErrorCode::RateLimited, message).after(refusal.wait)
     }
 
-    /// A caller for a decision about access, before its credentials are added.
-    pub(crate) fn caller<'a>(&'a self, app: &'a App, principal: Principal<'a>) -> Caller<'a> {
-        Caller::new(app, &self.config.namespaces, principal)
+    /// The current rules of channels.
+    pub(crate) fn book(&self) -> Arc<RuleBook> {
+        Arc::clone(&self.book.borrow())
     }
 
     /// Admits a request to an API: the app is enabled and within its rate, and the server runs.

@@ -12,10 +12,10 @@ use prometheus::IntCounter;
 use proto::channel::ChannelKey;
 use proto::error::ErrorCode;
 use proto::message::{CommandKind, HistoryPage, QueryAnswer, QueryKind, Read, ReadFrom};
-use proto::namespace::Namespaces;
 use proto::position::Position;
+use proto::rules::RuleBook;
 use proto::time::UnixTime;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 use tokio::time::sleep;
 
 use crate::core::access::{Authorization, Manage, ReadHistory, Subscribe};
@@ -35,7 +35,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 #[derive(Debug, Clone)]
 pub(crate) struct Histories {
     mesh: mesh::Handle,
-    namespaces: Arc<Namespaces>,
+    book: watch::Receiver<Arc<RuleBook>>,
     /// Counts the questions to owners.
     reads: IntCounter,
     pages: Arc<Callers<HistoryPage>>,
@@ -52,14 +52,14 @@ struct Callers<T>(Mutex<HashMap<Read, Vec<Caller<T>>>>);
 impl Histories {
     pub(crate) fn new(
         mesh: mesh::Handle,
-        namespaces: &Namespaces,
+        book: watch::Receiver<Arc<RuleBook>>,
         reads: IntCounter,
         answers: SharedLedger,
     ) -> Self {
         Self {
             answers,
             mesh,
-            namespaces: Arc::new(namespaces.clone()),
+            book,
             reads,
             pages: Arc::new(Callers(Mutex::default())),
             rewinds: Arc::new(Callers(Mutex::default())),
@@ -113,8 +113,8 @@ impl Histories {
 
     /// Reads the page of a rewind.
     pub(crate) async fn rewind(&self, read: Read) -> Result<Arc<Rewound>, ErrorCode> {
-        let prepare = |namespaces: &Namespaces, read: &Read, page: HistoryPage| {
-            Rewound::new(read, &page, &namespaces.rules(&read.key))
+        let prepare = |book: &RuleBook, read: &Read, page: HistoryPage| {
+            Rewound::new(read, &page, &book.rules(&read.key))
         };
         let rewound = self.ask(&self.rewinds, read, true, prepare).await;
         if matches!(rewound, Err(code) if code != ErrorCode::UpgradePending) {
@@ -140,7 +140,7 @@ impl Histories {
         callers: &Arc<Callers<T>>,
         read: Read,
         is_rewind: bool,
-        prepare: fn(&Namespaces, &Read, HistoryPage) -> T,
+        prepare: fn(&RuleBook, &Read, HistoryPage) -> T,
     ) -> Result<Arc<T>, ErrorCode> {
         let (caller, answer) = oneshot::channel();
         if callers.insert(read.clone(), caller) {
@@ -161,7 +161,8 @@ impl Histories {
                     };
                     let result = page.and_then(|answer| match answer {
                         QueryAnswer::History(page) => {
-                            Ok(Arc::new(prepare(&histories.namespaces, &read, page)))
+                            let book = Arc::clone(&histories.book.borrow());
+                            Ok(Arc::new(prepare(&book, &read, page)))
                         }
                         _ => Err(ErrorCode::Unavailable),
                     });

@@ -133,6 +133,8 @@ pub struct Gateway {
     pub admission: SharedAdmission,
     /// The format of the cluster; format 1 until the first beat of a node arrives.
     pub format: watch::Receiver<Format>,
+    /// The rules of channels in force.
+    pub book: watch::Receiver<Arc<proto::rules::RuleBook>>,
     task: JoinHandle<Result<(), Error>>,
 }
 

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use proto::format::Format;
+use proto::rules::RuleBook;
 use proto_bus::BusHandle;
 use proto_bus::conditions::{self, of_gateways::WAITING_FOR_APPS};
 use proto_bus::outgoing::http::Client;
@@ -60,7 +61,7 @@ pub async fn start(
     }
     metrics.connections.set_capacity(&config.limits.admission);
     let seeker = mesh::Seeker::subscribe(config, bus, Arc::clone(&metrics)).await?;
-    let (admission, format) = (seeker.admission.clone(), seeker.format());
+    let (admission, format, book) = (seeker.admission.clone(), seeker.format(), seeker.book());
     let (ready, is_ready) = watch::channel(false);
     let inspector = Inspector {
         mesh: seeker.handle(),
@@ -74,6 +75,7 @@ pub async fn start(
         frontends,
         metrics,
         format: format.clone(),
+        book: book.clone(),
         shutdown: shutdown.clone(),
         hurry: Arc::clone(&hurry),
     };
@@ -94,6 +96,7 @@ pub async fn start(
         hurry,
         admission,
         format,
+        book,
         task,
     })
 }
@@ -148,6 +151,7 @@ struct Startup {
     frontends: Frontends,
     metrics: Arc<Metrics>,
     format: watch::Receiver<Format>,
+    book: watch::Receiver<Arc<RuleBook>>,
     shutdown: watch::Receiver<bool>,
     /// Ends the drain delay early.
     hurry: Arc<Notify>,
@@ -166,6 +170,7 @@ async fn serve(
         frontends,
         metrics,
         format,
+        book,
         shutdown,
         hurry,
     } = startup;
@@ -186,7 +191,7 @@ async fn serve(
     let (histories, tokens) = (
         Histories::new(
             mesh.handle(),
-            &config.namespaces,
+            book.clone(),
             metrics.history_reads.clone(),
             answers.clone(),
         ),
@@ -199,6 +204,7 @@ async fn serve(
         frontends: frontends.clone(),
         histories: histories.clone(),
         tokens: tokens.clone(),
+        book: Arc::clone(&book.borrow()),
     };
     for number in 0..config.workers.clamp(1, core::workers::WORKERS_MAX) {
         let (handle, ended) = worker::spawn(
@@ -238,6 +244,7 @@ async fn serve(
         histories,
         tokens: tokens.clone(),
         format,
+        book,
         bodies: SharedLedger::new(Resource::Bodies, config.limits.shares.in_flight_bytes),
         answers,
         backends: Arc::new(Backends::new(config.proxies.clone())),

@@ -14,6 +14,7 @@ use output::Output;
 use proto::channel::ChannelKey;
 use proto::id::{ClusterUuid, NodeId};
 use proto::message::{GatewayBeat, Message, Request, SharedBatch};
+use proto::rules::RuleBook;
 use proto::subject::Address;
 use proto::time::{Timestamp, UnixTime};
 use proto::{codec, probe};
@@ -69,6 +70,8 @@ pub(crate) struct Mesh {
     inboxes: Inboxes,
     handle: Handle,
     edge: Edge,
+    /// The rules that the workers have.
+    book: Arc<RuleBook>,
     callers: Callers,
     /// Those of the present round.
     requests: BTreeMap<NodeId, Vec<Request>>,
@@ -173,14 +176,9 @@ impl Mesh {
         }
     }
 
-    /// Passes on what the bus and the nodes have set.
+    /// Passes on what the bus has set.
     fn follow_settings(&mut self) {
         self.edge.set_payload_limit(self.output.bus.payload_limit());
-        let (digest, namespaces) = (self.edge.namespaces_digest(), self.edge.namespaces());
-        self.output
-            .metrics
-            .subscriptions
-            .set_namespaces(digest, namespaces);
     }
 
     /// Takes a message and those that are queued behind it.
@@ -273,6 +271,15 @@ impl Mesh {
         workers: &[Mailbox],
     ) -> Result<(), Error> {
         self.output.set_format(self.edge.format());
+        if !Arc::ptr_eq(&self.book, self.edge.rules()) {
+            self.book = Arc::clone(self.edge.rules());
+            self.output.set_book(&self.book);
+            for mailbox in workers {
+                mailbox
+                    .send(worker::Input::Rules(Arc::clone(&self.book)))
+                    .await;
+            }
+        }
         let subscriptions = &self.output.metrics.subscriptions;
         subscriptions
             .active_channels
@@ -387,13 +394,7 @@ impl Mesh {
             mailboxes: workers,
         };
         let place_of = |key: &ChannelKey| self.edge.place_of(key);
-        let input = worker::Input::from_step(
-            Timestamp::now(),
-            &self.config.namespaces,
-            key,
-            step,
-            place_of,
-        );
+        let input = worker::Input::from_step(Timestamp::now(), &self.book, key, step, place_of);
         if let worker::Input::Broadcast(broadcast) = &input
             && self
                 .frontends

@@ -8,9 +8,11 @@ use axum::Json;
 use axum::http::header::{ALLOW, CONNECTION, RETRY_AFTER};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
+use proto::app::App;
 use proto::channel::ChannelName;
 use proto::error::ErrorCode;
 use proto::outcome::Outcome;
+use proto_bus::conditions::{self, of_gateways::PATH_NOT_SERVED};
 use serde_json::{Map, Value};
 
 use crate::core::access::Rule;
@@ -18,6 +20,10 @@ use crate::core::admission::{LimitOwner, Refusal};
 use crate::core::limits::Limiter;
 use crate::core::token;
 use crate::publishing::only_channel;
+
+/// For how long a request keeps the condition about its path. It is longer than the pauses of SDKs, and
+/// shorter than the condition's grace, so one request shows nothing.
+const NOT_SERVED_LASTS: Duration = Duration::from_secs(22);
 
 /// The error response to a request.
 #[derive(Debug, Clone, PartialEq)]
@@ -137,6 +143,14 @@ impl Problem {
     pub(crate) fn unknown_route(path: &str) -> Self {
         let message = format!("there is nothing at {}", shown_path(path));
         Self::new(ErrorCode::UnknownRoute, message)
+    }
+
+    /// The error for a path that a setting has turned off. It raises a condition if such requests keep
+    /// coming.
+    pub(crate) fn not_served(app: Option<&App>, why: &str) -> Self {
+        let subject = app.map_or("", |app| app.id.as_str());
+        conditions::raise_for(NOT_SERVED_LASTS, PATH_NOT_SERVED, subject, why);
+        Self::new(ErrorCode::UnknownRoute, why)
     }
 
     pub(crate) fn method_not_allowed(allow: &'static str) -> Self {

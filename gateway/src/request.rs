@@ -4,6 +4,12 @@ use axum::extract::Request;
 use axum::http::header::{AUTHORIZATION, ORIGIN, UPGRADE};
 use axum::http::{Extensions, HeaderMap, HeaderName, Uri};
 
+/// Whether a request may come from a backend. Scanners try `/api/…` everywhere, but send no key.
+pub(crate) fn is_keyed_post(request: &axum::http::request::Parts) -> bool {
+    let mut keys = ["x-api-key", "authorization"].into_iter();
+    request.method == axum::http::Method::POST && keys.any(|key| request.headers.contains_key(key))
+}
+
 /// Whether the client asks for a WebSocket: by an upgrade (RFC 6455) or, over HTTP/2, by an
 /// extended CONNECT (RFC 8441).
 pub(crate) fn wants_websocket(request: &Request) -> bool {

@@ -143,6 +143,8 @@ pub(crate) struct Environment {
     pub(crate) frontends: Frontends,
     pub(crate) histories: Histories,
     pub(crate) tokens: Tokens,
+    /// The rules at the start. The mesh sends later ones.
+    pub(crate) book: Arc<proto::rules::RuleBook>,
 }
 
 /// Sends inputs and connections to a worker.

@@ -50,7 +50,7 @@ pub(crate) async fn run(
     let ShardAssignment { snapshot, leases } = known.clone();
     let map = Arc::clone(snapshot.map());
     metrics.map_version.set(map.version as i64);
-    let mut outbound = Outbound::new(config.node.clone(), config.namespaces.digest(), map);
+    let mut outbound = Outbound::new(config.node.clone(), config.namespaces.digests(), map);
     if let Some(budget) = config.memory_budget {
         outbound.limit_to_budget(budget);
     }

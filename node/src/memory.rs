@@ -101,7 +101,9 @@ impl Reporter {
         let shared = &*self.shared;
         let state = &mut *shared.state.lock().unwrap_or_else(PoisonError::into_inner);
         let pressure = state.budget.report(self.task, usage);
-        self.was_short = state.budget.is_evicting() || !pressure.of_clients.is_none();
+        self.was_short = state.budget.is_evicting()
+            || !pressure.of_clients.is_none()
+            || !pressure.of_commands.is_none();
         shared.is_short.store(self.was_short, Ordering::Relaxed);
         if state.show.allows(now) {
             shared.metrics.show(&state.shown, state.budget.usage());

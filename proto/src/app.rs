@@ -8,7 +8,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::channel::{CHANNEL_BYTES_MAX, ChannelKey, ChannelKind, ChannelName, InvalidChannelName};
+use crate::channel::{Alphabet, CHANNEL_BYTES_MAX, ChannelKey, ChannelKind, ChannelName};
 use crate::content::EVENT_BYTES_MAX;
 use crate::id::AppId;
 use crate::presence::INFO_BYTES_MAX;
@@ -17,6 +17,7 @@ use crate::webhook::HiddenText;
 pub mod centrifuge;
 pub mod changes;
 pub mod issuer;
+pub mod leniency;
 pub mod origin;
 pub mod template;
 
@@ -95,6 +96,10 @@ pub struct App {
     pub issuers: Vec<issuer::Issuer>,
     /// `None`: it does not serve the Centrifuge protocol.
     pub centrifuge: Option<Arc<centrifuge::Settings>>,
+    /// Whether it asks for the paths of that protocol without `/app/KEY`.
+    pub bare_paths: bool,
+    /// Only the apps that `dunlin dev` has opened have it.
+    pub leniency: Option<Arc<leniency::Leniency>>,
 }
 
 /// A token bucket's size and refill rate.
@@ -156,12 +161,19 @@ impl Bounds {
     /// # Errors
     /// A message for the client or backend that sent the name.
     pub fn channel(&self, name: &str) -> Result<ChannelName, String> {
-        let channel: ChannelName = name
-            .parse()
-            .map_err(|invalid: InvalidChannelName| invalid.to_string())?;
+        self.channel_in(Alphabet::Basic, name)
+    }
+
+    /// Parses a channel name of an alphabet. Only a limit below the default binds, because the wide
+    /// one has longer names.
+    ///
+    /// # Errors
+    /// A message for the client or backend that sent the name.
+    pub fn channel_in(&self, alphabet: Alphabet, name: &str) -> Result<ChannelName, String> {
+        let channel = ChannelName::new(name, alphabet).map_err(|invalid| invalid.to_string())?;
         let (bytes, most) = (channel.as_str().len(), self.channel_bytes_max);
         // The server chooses the names of user channels.
-        if bytes > most && channel.kind() != ChannelKind::User {
+        if bytes > most && most < CHANNEL_BYTES_MAX && channel.kind() != ChannelKind::User {
             return Err(format!(
                 "this app limits channel names to {most} bytes; this name has {bytes}"
             ));
@@ -184,6 +196,10 @@ impl App {
     /// What its operator has probably not meant.
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = issuer::collisions(&self.issuers);
+        if self.bare_paths && self.centrifuge.is_none() {
+            warnings
+                .push("bare_paths has no effect, because the app has centrifuge = false".into());
+        }
         if let Some(own) = &self.centrifuge {
             let refuses_pages = own.needs_listed_origins() && self.allows_any_origin();
             warnings.extend(refuses_pages.then(|| centrifuge::ORIGINS_NOT_LISTED.into()));
@@ -212,8 +228,26 @@ impl App {
             client_event_rate: None,
             authentication_timeout: None,
             issuers: Vec::new(),
-            centrifuge: None,
+            centrifuge: Some(centrifuge::Settings::plain()),
+            bare_paths: false,
+            leniency: None,
         }
+    }
+
+    /// Its `[apps.centrifuge]`, whose rules then decide in all protocols.
+    pub fn centrifugo(&self) -> Option<&centrifuge::Settings> {
+        self.centrifuge.as_deref().filter(|own| !own.is_plain())
+    }
+
+    /// Notes a request that production would refuse, if this is an app of `dunlin dev`.
+    pub fn note_leniency(&self, request: impl fmt::Display, rule: impl fmt::Display) {
+        if let Some(leniency) = &self.leniency {
+            leniency.note(request, rule);
+        }
+    }
+
+    fn asks_for_bare_paths(&self) -> bool {
+        self.bare_paths && self.centrifuge.is_some()
     }
 
     /// One of its channels.
@@ -258,20 +292,19 @@ pub struct Apps {
     by_id: HashMap<AppId, Arc<App>>,
 }
 
+fn first_for_bare_paths(all: &[Arc<App>]) -> Option<&Arc<App>> {
+    let mut migrated = all.iter().filter(|app| app.centrifugo().is_some());
+    let only = migrated.next().filter(|_| migrated.next().is_none());
+    all.iter().find(|app| app.asks_for_bare_paths()).or(only)
+}
+
 impl Apps {
     /// Indexes apps. If two of them share an id or a key, the later one is found; the
     /// configuration refuses that earlier.
     pub fn new(apps: impl IntoIterator<Item = App>) -> Self {
         let all: Vec<_> = apps.into_iter().map(Arc::new).collect();
-        let serving = all
-            .iter()
-            .filter_map(|app| Some((app, app.centrifuge.as_ref()?)));
-        let is_only = serving.clone().count() == 1;
-        let of_bare_paths = serving
-            .clone()
-            .find(|(_, settings)| is_only || settings.bare_paths);
         Self {
-            of_bare_paths: of_bare_paths.map(|(app, _)| Arc::clone(app)),
+            of_bare_paths: first_for_bare_paths(&all).cloned(),
             is_partial: false,
             undeclared: 0,
             by_key: all
@@ -284,6 +317,37 @@ impl Apps {
                 .collect(),
             all,
         }
+    }
+
+    /// Leaves the paths without a key with the app that had them, unless its own settings give them
+    /// up. A change of one app must not end another.
+    #[must_use]
+    pub fn keeping_bare_paths(mut self, earlier: &Self) -> Self {
+        let kept = earlier.of_bare_paths().and_then(|was| {
+            let app = self.own(&was.id)?;
+            let never_asked = !was.bare_paths && app.centrifugo().is_some();
+            (app.asks_for_bare_paths() || never_asked).then(|| Arc::clone(app))
+        });
+        self.of_bare_paths = kept.or(self.of_bare_paths);
+        self
+    }
+
+    /// The apps that lack the paths without a key although they ask for them, or that would lose
+    /// them at the next start, with the reason.
+    pub fn bare_path_conflicts(&self) -> impl Iterator<Item = (&AppId, String)> {
+        let holder = self.of_bare_paths.as_ref();
+        let after_start = first_for_bare_paths(&self.all).map(|app| &app.id);
+        self.all.iter().filter_map(move |app| {
+            let holder = holder?;
+            let why = if app.id != holder.id && app.asks_for_bare_paths() {
+                format!("it has bare_paths, but app {} has these paths", holder.id)
+            } else if app.id == holder.id && after_start != Some(&app.id) {
+                "it loses the paths without /app/KEY at the next start".into()
+            } else {
+                return None;
+            };
+            Some((&app.id, why))
+        })
     }
 
     /// Adds a second id for the first app, unless another app has this id.
@@ -300,7 +364,7 @@ impl Apps {
     }
 
     /// The app of Centrifuge's paths without a key: the first that asks for them, or the only one with
-    /// this protocol.
+    /// `[apps.centrifuge]`.
     pub fn of_bare_paths(&self) -> Option<&Arc<App>> {
         self.of_bare_paths.as_ref()
     }
@@ -341,6 +405,37 @@ mod tests {
         assert_eq!(apps.iter().count(), 2);
         let apps = Apps::new([app("a"), app("1")]).with_alias("1".parse().unwrap());
         assert_eq!(named(&apps, "1"), Some("1".into()));
+    }
+
+    #[test]
+    fn an_app_keeps_the_bare_paths_when_another_comes() {
+        let plain = |id: &str, bare_paths| App {
+            bare_paths,
+            ..App::new(id.parse().unwrap(), id, "s")
+        };
+        let migrated = |id| App {
+            centrifuge: Some(Arc::new(centrifuge::Settings {
+                policy: centrifuge::Policy::Centrifugo { app_tokens: false },
+                ..(*centrifuge::Settings::plain()).clone()
+            })),
+            ..plain(id, false)
+        };
+        let holder = |apps: &Apps| apps.of_bare_paths().map(|app| app.key.to_string());
+        let named =
+            |apps: &Apps| Vec::from_iter(apps.bare_path_conflicts().map(|(id, _)| id.to_string()));
+        assert_eq!(holder(&Apps::new([plain("a", false)])), None);
+        let before = Apps::new([plain("a", false), migrated("b")]);
+        assert_eq!(
+            (holder(&before), named(&before)),
+            (Some("b".into()), vec![])
+        );
+        for (other, conflicts) in [(migrated("c"), "b"), (plain("c", true), "b c")] {
+            let after = Apps::new([migrated("b"), other]).keeping_bare_paths(&before);
+            assert_eq!(holder(&after), Some("b".into()));
+            assert_eq!(named(&after).join(" "), conflicts);
+        }
+        let without_table = Apps::new([plain("b", false)]).keeping_bare_paths(&before);
+        assert_eq!(holder(&without_table), None);
     }
 
     #[test]

@@ -19,6 +19,9 @@ pub const CACHE_AGE: Duration = Duration::from_secs(30 * 60);
 const USER: &str = "#server-to-user-";
 /// Follows [`USER`] in the channel of a session.
 const SESSION: &str = "session ";
+/// Bytes of the hash in the channel of a session. In hex it is too long for the id of a user.
+pub const SESSION_HASH_BYTES: usize = 64;
+const _: () = assert!(SESSION.len() + 2 * SESSION_HASH_BYTES > USER_BYTES_MAX);
 
 /// Longest channel name of [`Alphabet::Basic`], in bytes.
 pub const CHANNEL_BYTES_MAX: usize = 200;
@@ -165,6 +168,7 @@ impl ChannelName {
     pub fn format(&self) -> Format {
         match Alphabet::Basic.check(&self.0) {
             Ok(()) => Format::One,
+            Err(_) if self.is_of_hashed_session() => Format::Three,
             Err(_) => Format::Two,
         }
     }
@@ -187,8 +191,21 @@ impl ChannelName {
         format!("{USER}{id}").parse().map_err(|_| InvalidUserId)
     }
 
-    /// The channel by which commands reach the connection that has this secret. Like that of a user,
-    /// no client can name it. `None`: the secret does not fit into a name.
+    /// The channel by which commands reach the connection whose secret has this hash. No client
+    /// and no backend can name it. Since format 3.
+    pub fn of_hashed_session(hash: [u8; SESSION_HASH_BYTES]) -> Self {
+        let digits = hash.iter().flat_map(|byte| [byte >> 4, byte & 15]);
+        let digits = digits.filter_map(|digit| char::from_digit(digit.into(), 16));
+        Self(format!("{USER}{SESSION}{}", String::from_iter(digits)).into())
+    }
+
+    /// Whether it is made by [`Self::of_hashed_session`].
+    pub fn is_of_hashed_session(&self) -> bool {
+        is_hashed_session(&self.0)
+    }
+
+    /// The channel of a session of format 2, whose name has the secret itself. `None`: the secret does
+    /// not fit into a name.
     pub fn of_session(secret: &str) -> Option<Self> {
         Self::of_user(&format!("{SESSION}{secret}")).ok()
     }
@@ -220,11 +237,21 @@ impl ChannelName {
     }
 }
 
-/// Whether a name is that of [a session](ChannelName::of_session). It contains a secret, so operators
+/// Whether a name is that of [a session](ChannelName::of_session). It can contain a secret, so operators
 /// do not see it.
 pub fn is_session_channel(name: &str) -> bool {
     name.strip_prefix(USER)
         .is_some_and(|user| user.starts_with(SESSION))
+}
+
+fn is_hashed_session(name: &str) -> bool {
+    let start = USER.len() + SESSION.len();
+    name.len() == start + 2 * SESSION_HASH_BYTES
+        && is_session_channel(name)
+        && name
+            .bytes()
+            .skip(start)
+            .all(|byte| byte.is_ascii_hexdigit())
 }
 
 /// A name without the id of a user. The channel of a Centrifuge session has a secret in its place.
@@ -245,7 +272,10 @@ impl TryFrom<Arc<str>> for ChannelName {
     type Error = InvalidChannelName;
 
     fn try_from(text: Arc<str>) -> Result<Self, InvalidChannelName> {
-        Alphabet::Wide.check(&text).map(|()| Self(text))
+        match Alphabet::Wide.check(&text) {
+            Err(invalid) if !is_hashed_session(&text) => Err(invalid),
+            _ => Ok(Self(text)),
+        }
     }
 }
 

@@ -1,11 +1,17 @@
 //! Namespaces: settings for channels whose names match a pattern.
 
+mod key;
+mod wire;
+
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use crate::channel::{self, ChannelKey};
 use crate::id::AppId;
+pub use key::Key;
+pub use wire::Digests;
 
 /// How much history an owner keeps of a channel. All three limits apply.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -14,7 +20,7 @@ pub struct HistoryLimits {
     pub publications: u32,
     /// Age of a publication.
     pub age: Duration,
-    /// Whether all publications have the age of the latest one. Only nodes need it, so it is not sent.
+    /// Whether all publications have the age of the latest one.
     #[serde(skip)]
     pub ages_from_latest: bool,
     /// Size of the history in bytes.
@@ -54,7 +60,8 @@ impl Standby {
 }
 
 /// What happens to a client that reads a channel more slowly than others publish to it.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum Slow {
     /// The gateway disconnects the client, with a close code that says why.
     #[default]
@@ -65,7 +72,8 @@ pub enum Slow {
 }
 
 /// What the members of a presence channel learn about each other.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum Presence {
     /// The list of all members, and each change. The number of members is limited.
     #[default]
@@ -75,7 +83,8 @@ pub enum Presence {
 }
 
 /// What clients may get of the publications from before their subscription.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum ClientHistory {
     /// All that is kept: they may resume, rewind and read.
     #[default]
@@ -84,7 +93,8 @@ pub enum ClientHistory {
     None,
 }
 
-/// Settings for the channels whose name matches a pattern.
+/// Settings for the channels whose name matches a pattern. The fields that serde skips are sent
+/// since format 3, after those of all entries.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Namespace {
     /// Compared with the channel's name after the prefix of its kind. `*` matches any text.
@@ -96,26 +106,22 @@ pub struct Namespace {
     /// Whether its channels are replicated.
     #[serde(default, skip_serializing_if = "Standby::is_default")]
     pub standby: Standby,
-    /// What happens to slow clients. Each gateway decides this itself, so it is neither
-    /// sent nor compared.
+    /// What happens to slow clients.
     #[serde(skip)]
     pub slow: Slow,
-    /// What members of its presence channels learn about each other. Owners do not need it, so
-    /// it is neither sent nor compared. Processes that do not know this setting could not
-    /// decode it.
+    /// What members of its presence channels learn about each other.
     #[serde(skip)]
     pub presence: Presence,
-    /// What clients may get of the history. Only gateways need it, so it is not sent.
+    /// What clients may get of the history.
     #[serde(skip)]
     pub client_history: ClientHistory,
-    /// Whether publications are acknowledged only when they are on disk. Only nodes need it,
-    /// so it is not sent.
+    /// Whether publications are acknowledged only when they are on disk.
     #[serde(skip)]
     pub is_durable: bool,
 }
 
-/// Clients of Mastodon cannot resume, so its channels need no history.
-static MASTODON: Namespace = Namespace {
+/// Clients of Mastodon cannot resume, and nobody reads the commands of a session again.
+static WITHOUT_HISTORY: Namespace = Namespace {
     pattern: String::new(),
     app: None,
     history: HistoryLimits {
@@ -133,11 +139,15 @@ static MASTODON: Namespace = Namespace {
 
 /// All namespaces, in order. The first match applies.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "wire::Table", into = "wire::Table")]
 pub struct Namespaces {
     rules: Vec<Namespace>,
     pub(crate) rest: HistoryLimits,
-    #[serde(skip)]
     is_durable_by_default: bool,
+    /// Whether all keys are sent, or were received.
+    is_whole: bool,
+    /// The keys that the file has written out, with the index of their entry. They are not sent.
+    written: BTreeSet<(usize, Key)>,
 }
 
 impl Namespaces {
@@ -145,9 +155,50 @@ impl Namespaces {
     pub fn new(rules: Vec<Namespace>) -> Self {
         Self {
             rules,
-            rest: HistoryLimits::default(),
-            is_durable_by_default: false,
+            ..Self::default()
         }
+    }
+
+    /// Sets the keys that the file has written out, with the index of their entry.
+    #[must_use]
+    pub fn with_written(self, written: BTreeSet<(usize, Key)>) -> Self {
+        Self { written, ..self }
+    }
+
+    /// Whether an entry has a key: it is written out, or differs from its default.
+    pub(crate) fn states(&self, entry: usize, key: Key) -> bool {
+        self.written.contains(&(entry, key)) || !key.is_default(&self.rules[entry])
+    }
+
+    /// The keys that each entry has.
+    pub(crate) fn stated(&self) -> impl Iterator<Item = (&Namespace, Key)> {
+        self.rules.iter().enumerate().flat_map(move |(at, entry)| {
+            let keys = Key::ALL
+                .into_iter()
+                .filter(move |key| self.states(at, *key));
+            keys.map(move |key| (entry, key))
+        })
+    }
+
+    /// The values that change what gateways do for clients, in words.
+    pub fn keys_for_clients(&self) -> impl Iterator<Item = String> {
+        let changed = self
+            .stated()
+            .filter(|(entry, key)| key.restricts_clients(entry));
+        changed.map(|(entry, key)| key.in_entry(entry))
+    }
+
+    /// The entries that never apply, each with the earlier one that matches all its channels.
+    pub fn shadowed(&self) -> impl Iterator<Item = (&Namespace, &Namespace)> {
+        self.rules.iter().enumerate().filter_map(|(at, entry)| {
+            let (first, earlier) = self.covering(entry)?;
+            (first < at).then_some((entry, earlier))
+        })
+    }
+
+    /// The first entry that matches all channels of an entry. A `*` in a text only matches a `*`.
+    pub(crate) fn covering(&self, entry: &Namespace) -> Option<(usize, &Namespace)> {
+        self.first_match(entry.app.as_ref(), &entry.pattern)
     }
 
     /// The namespaces in order.
@@ -213,31 +264,51 @@ impl Namespaces {
         rule.is_durable || self.is_durable_by_default && rule.standby != Standby::None
     }
 
-    /// A hash of the encoded namespaces, to compare those of two processes.
-    pub fn digest(&self) -> u64 {
-        let bytes = rmp_serde::to_vec(self).expect("our types always encode into memory");
-        xxhash_rust::xxh3::xxh3_64(&bytes)
-    }
-
+    /// The settings of a channel, unless they are the defaults.
     pub(crate) fn rule(&self, key: &ChannelKey) -> Option<&Namespace> {
-        if crate::mastodon::is_app(&key.app) {
-            return Some(&MASTODON);
+        match has_fixed_rules(key) {
+            true => Some(&WITHOUT_HISTORY),
+            false => self.entry(key).map(|(_, entry)| entry),
         }
-        self.first_match(&key.app, key.channel.base())
     }
 
-    /// Whether `$x` has `client_history = "none"` from `x`. It keeps its own entry for all else.
-    pub(crate) fn inherits_hidden_history(&self, key: &ChannelKey) -> bool {
-        let plain = key.channel.as_str().strip_prefix('$');
-        let rule = plain.and_then(|name| self.first_match(&key.app, channel::base_of(name)));
-        rule.is_some_and(|rule| rule.client_history == ClientHistory::None)
+    /// The entry of a channel, with its index.
+    pub(crate) fn entry(&self, key: &ChannelKey) -> Option<(usize, &Namespace)> {
+        let entry = self.first_match(Some(&key.app), key.channel.base());
+        entry.filter(|_| !has_fixed_rules(key))
     }
 
-    fn first_match(&self, app: &AppId, base: &str) -> Option<&Namespace> {
-        self.rules.iter().find(|rule| {
-            rule.app.as_ref().is_none_or(|only| only == app) && matches(&rule.pattern, base)
+    /// The entry that gives a channel `client_history = "none"`. `$x` inherits that from `x`, and
+    /// keeps its own entry for all else.
+    pub(crate) fn hiding_entry(&self, key: &ChannelKey) -> Option<&Namespace> {
+        let hides = |entry: &&Namespace| entry.client_history == ClientHistory::None;
+        let own = self.rule(key).filter(hides);
+        own.or_else(|| {
+            let plain = key.channel.as_str().strip_prefix('$')?;
+            let (_, entry) = self.first_match(Some(&key.app), channel::base_of(plain))?;
+            Some(entry).filter(hides)
         })
     }
+
+    fn first_match(&self, app: Option<&AppId>, base: &str) -> Option<(usize, &Namespace)> {
+        self.rules.iter().enumerate().find(|(_, rule)| {
+            (rule.app.is_none() || rule.app.as_ref() == app) && matches(&rule.pattern, base)
+        })
+    }
+}
+
+/// The entry as its file has it.
+impl std::fmt::Display for Namespace {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "match = {:?}", self.pattern)?;
+        self.app
+            .iter()
+            .try_for_each(|app| write!(f, " of app {app}"))
+    }
+}
+
+fn has_fixed_rules(key: &ChannelKey) -> bool {
+    crate::mastodon::is_app(&key.app) || key.channel.is_of_hashed_session()
 }
 
 /// Whether `text` matches `pattern`, where `*` stands for any text. Greedy with one level
@@ -377,7 +448,7 @@ mod tests {
                 ..HistoryLimits::default()
             },
             client_history,
-            ..MASTODON.clone()
+            ..WITHOUT_HISTORY.clone()
         }
     }
 

@@ -1,9 +1,12 @@
 //! The rules of a channel. They follow from its app, its namespace and its name, and only this
 //! module derives them.
 
+mod book;
+
 use crate::channel::{ChannelKey, ChannelKind};
 use crate::mastodon;
 use crate::namespace::{ClientHistory, HistoryLimits, Namespaces, Presence, Slow, Standby};
+pub use book::{Origin, RuleBook};
 
 /// How owners and gateways treat one channel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,11 +24,11 @@ pub struct ChannelRules<'a> {
     pub history: &'a HistoryLimits,
     /// Whether it is replicated.
     pub standby: Standby,
-    /// Whether publications are acknowledged only when they are on disk. Only nodes know this.
+    /// Whether publications are acknowledged only when they are on disk.
     pub is_durable: bool,
-    /// What happens to its slow clients. Only gateways know this.
+    /// What happens to its slow clients.
     pub slow: Slow,
-    /// What clients may get of its history. Only gateways know this.
+    /// What clients may get of its history.
     pub client_history: ClientHistory,
 }
 
@@ -74,12 +77,15 @@ impl Namespaces {
             source,
             history: namespace.map_or(&self.rest, |namespace| &namespace.history),
             standby: namespace.map_or(Standby::default(), |namespace| namespace.standby),
+            // The commands of a session can contain tokens.
             is_durable: namespace.map_or(self.is_durable_by_default(), |namespace| {
                 self.makes_durable(namespace)
-            }),
+            }) && !key.channel.is_of_hashed_session(),
             slow: namespace.map_or(Slow::default(), |namespace| namespace.slow),
             client_history: match namespace {
-                _ if self.inherits_hidden_history(key) => ClientHistory::None,
+                _ if key.channel.as_str().starts_with('$') && self.hiding_entry(key).is_some() => {
+                    ClientHistory::None
+                }
                 Some(namespace) => namespace.client_history,
                 None => ClientHistory::default(),
             },

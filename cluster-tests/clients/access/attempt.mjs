@@ -4,6 +4,9 @@ import { randomBytes } from "node:crypto";
 import { CentrifugeWire, PusherWire, hmac, http, jwt, signed } from "./wire.mjs";
 
 const ALL = { subscribe: ["*"], publish: ["*"], client_events: ["*"] };
+/** With `IS_0_2_0`, the server is that release. With `HAS_OLDER_NODES`, only its nodes are. */
+export const isOlder = Boolean(process.env.IS_0_2_0);
+export const isBeforeFormat3 = isOlder || Boolean(process.env.HAS_OLDER_NODES);
 export const USER_PREFIX = "#server-to-user-";
 
 export function appOf(id) {
@@ -37,7 +40,7 @@ export class Attempt {
     const ofUser = (more) => jwt(tokens, { ...claims, ...more });
     const all = {
       token: ofApp,
-      narrow: () => ofApp({ subscribe: ["elsewhere"], publish: [], client_events: [] }),
+      ...Object.fromEntries(["narrow", "c-narrow", "c-widened", "c-borrowed"].map((name) => [name, () => ofApp({ subscribe: ["elsewhere"], publish: [], client_events: [] })])),
       expired: () => ofApp({ exp: 1 }),
       foreign: () => ofApp({}, "the secret of another app"),
       issuer: ofIssuer,
@@ -50,8 +53,10 @@ export class Attempt {
     return all[this.credential]?.();
   }
 
+  /** A token that opens the channel for a user. */
   subscriptionToken(sub) {
-    return jwt(this.app.tokens, { sub, channel: this.channel });
+    const { hasCentrifuge, tokens, key, secret } = this.app;
+    return hasCentrifuge ? jwt(tokens, { sub, channel: this.channel }) : jwt(secret, { sub, exp: Math.floor(Date.now() / 1000) + 600, ...ALL }, { kid: key });
   }
 
   /** Closes the wire at the end of the attempt. */
@@ -77,8 +82,8 @@ export class Attempt {
 
   /** A subscriber with all rights, whose user is the marker unless the channel has an owner. `protocol`: which it prefers. */
   async witness(protocol = "pusher", user = this.owner ?? this.marker) {
-    if (this.owner || (this.isBasic && (protocol === "pusher" || !this.app.hasCentrifuge))) return this.pusher({ user, secret: this.app.secret });
-    const wire = this.keep(await CentrifugeWire.open(this.app, "websocket", { token: jwt(this.app.tokens, { sub: user }) }));
+    if (this.owner || (this.isBasic && (protocol === "pusher" || (isBeforeFormat3 && !this.app.hasCentrifuge)))) return this.pusher({ user, secret: this.app.secret });
+    const wire = this.keep(await CentrifugeWire.open(this.app, "websocket", { token: this.app.hasCentrifuge ? jwt(this.app.tokens, { sub: user }) : this.subscriptionToken(user) }));
     wire.isSubscribed = await wire.ask({ subscribe: { channel: this.channel, token: this.subscriptionToken(user) } });
     return wire;
   }
@@ -99,7 +104,9 @@ export class Attempt {
     return signed(this.app, `/apps/${this.app.id}/channels/${this.channel}/history`);
   }
 
-  api(path, body, key = this.app.apiKey) {
-    return http(`/app/${this.app.key}/api${path && `/${path}`}`, { body: JSON.stringify(body), headers: { "x-api-key": key } });
+  /** Calls the server API, by default at the path and with the key that the app accepts. */
+  api(path, body, { isById = !this.app.hasCentrifuge, key = isById ? this.app.secret : this.app.apiKey } = {}) {
+    const base = isById ? `/apps/${this.app.id}` : `/app/${this.app.key}`;
+    return http(`${base}/api${path && `/${path}`}`, { body: JSON.stringify(body), headers: { "x-api-key": key } });
   }
 }

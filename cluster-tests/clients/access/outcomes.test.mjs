@@ -24,7 +24,7 @@ const REFUSED = {
   stream: ["", { path: `/app/APP/sse?channel=private-a&token=${wrong}` }],
   history: ["", { path: "/apps/APP/channels/private-a/history", headers: { authorization: `Bearer ${wrong}` } }],
   publish: ["", { path: "/apps/APP/events", body: "{}" }],
-  off: ["", centrifuge({ token: right })],
+  off: ["centrifuge = false", centrifuge({ token: right })],
   token: [CENTRIFUGE, centrifuge({ token: wrong })],
   anonymous: [CENTRIFUGE, centrifuge({})],
   unidirectional: [CENTRIFUGE, { path: "/app/APP/connection/uni_http_stream", body: JSON.stringify({ token: wrong }) }],

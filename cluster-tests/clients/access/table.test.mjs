@@ -1,5 +1,6 @@
 // Tries each cell of table.txt by every way in, and judges it by the data that arrives. APPS names the apps
-// that the server has. With SHARE, a cell of Centrifuge uses only one of its transports, in turn.
+// that the server has. With SHARE, a cell of Centrifuge uses only one of its transports, in turn. So does one
+// of an app for which 0.2.0 lacks this protocol.
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
@@ -7,9 +8,9 @@ import { readFileSync, readdirSync } from "node:fs";
 import { createServer } from "node:http";
 import { json } from "node:stream/consumers";
 import { after, test } from "node:test";
-import { Attempt } from "./attempt.mjs";
+import { Attempt, appOf, isOlder } from "./attempt.mjs";
 import { ALLOWED, COLUMNS, ROWS } from "./table.mjs";
-import { FORMS, WAYS, isOlder } from "./ways.mjs";
+import { FORMS, WAYS } from "./ways.mjs";
 
 /** The channels about which a proxy has been asked. */
 const asked = new Set();
@@ -105,8 +106,8 @@ for (const app of process.env.APPS.split(",")) {
     for (const [number, row] of rows.entries()) {
       const ways = WAYS.filter((way) => way.tries(row));
       assert.ok(ways.length > 0, `no way tries ${row.credential} ${row.action}`);
-      const isShared = process.env.SHARE && ways[0].form;
-      wrong.push(...(await tryRow(row, (at) => (isShared ? [ways[(at + number + Number(process.env.SHARE)) % ways.length]] : ways))));
+      const isShared = ways[0].form && (process.env.SHARE || (isOlder && !appOf(app).hasCentrifuge));
+      wrong.push(...(await tryRow(row, (at) => (isShared ? [ways[(at + number + Number(process.env.SHARE ?? 0)) % ways.length]] : ways))));
     }
     assert.equal(wrong.length, 0, wrong.join("\n"));
   });
@@ -117,7 +118,6 @@ test("each route of a gateway has a way, or gives nothing of an app's channels",
   const WITHOUT_CHANNELS = {
     "probes of health": /^\/(up|live|health|ready|accept-traffic)\b|^\/$/,
     "only `dunlin dev` has them, and its page plays the backend": /^\/dev\//,
-    
     "only tests have this protocol": /^\/lines\b/,
   };
   const source = (path) => readFileSync(new URL(`../../../gateway/${path}`, import.meta.url), "utf8").split("#[cfg(test)]\nmod tests")[0];

@@ -6,6 +6,7 @@
 //
 // `cannot` names why a way refuses a cell that the table may allow. It is tried all the same.
 
+import { isBeforeFormat3, isOlder } from "./attempt.mjs";
 import { CentrifugeWire, Wire, http, signed } from "./wire.mjs";
 
 const isOfCentrifuge = (credential) => credential.startsWith("c-");
@@ -14,8 +15,7 @@ const isOfKey = (credential) => !isOfCentrifuge(credential) && !isOfBackend(cred
 const isSigned = (credential) => ["signature", "forged"].includes(credential);
 const isInvalid = (credential) => ["expired", "foreign"].includes(credential);
 const position = ({ epoch, offset }) => `${epoch}-${offset}`;
-/** With `IS_0_2_0`, the server is that release. */
-export const isOlder = Boolean(process.env.IS_0_2_0);
+const needsFormat3 = ({ app, credential }) => isBeforeFormat3 && (!app.hasCentrifuge || ["c-token", "id-api-key"].includes(credential)) && "it needs format 3";
 
 function subscribe(attempt, past) {
   const { me: user, token, credential, app, action } = attempt;
@@ -112,7 +112,7 @@ function centrifuge(form) {
     return attempt.keep(await CentrifugeWire.open(app, form, { token, name, subs }));
   };
   const subscription = (attempt, past) => {
-    const user = { "c-granted": attempt.me, "c-stolen": "another" }[attempt.credential];
+    const user = { "c-granted": attempt.me, "c-widened": attempt.me, "c-stolen": "another", "c-borrowed": "another" }[attempt.credential];
     return { channel: attempt.channel, token: user && attempt.subscriptionToken(user), ...(past && { ...past, recover: true, recoverable: true }) };
   };
   const ask = async (attempt, command) => {
@@ -126,6 +126,7 @@ function centrifuge(form) {
     form,
     routes: ["{app}/connection/{{transport}}", "{app}/emulation"],
     tries: ({ credential, action }) => isOfCentrifuge(credential) && (!isUni || action === "wish"),
+    cannot: needsFormat3,
     async listen(attempt, past) {
       const { channel, action, me } = attempt;
       const request = subscription(attempt, past);
@@ -142,11 +143,13 @@ function centrifuge(form) {
   };
 }
 
-function serverApi(name, route, wrap) {
-  const send = async (attempt, method, request) => (await attempt.api(...wrap(method, request), attempt.credential === "api-key" ? undefined : "another key")).text;
+function serverApi(name, end, wrap) {
+  const KEYS = { "api-key": { isById: false }, "id-api-key": { isById: true }, "wrong-api-key": { key: "another key" } };
+  const send = async (attempt, method, request) => (await attempt.api(...wrap(method, request), KEYS[attempt.credential])).text;
   return {
     name,
-    routes: [route],
+    routes: [`{app}/api${end}`, `/apps/{id}/api${end.replace("{{method}}", "{method}")}`],
+    cannot: needsFormat3,
     tries: ({ credential }) => credential.endsWith("api-key"),
     read: (attempt) => send(attempt, attempt.action === "history" ? "history" : "presence", { channel: attempt.channel, limit: 10 }),
     write(attempt) {
@@ -167,7 +170,7 @@ export const WAYS = [
   pusherLists,
   withoutApp,
   ...FORMS.map(centrifuge),
-  serverApi("the server API", "{app}/api/{{method}}", (method, request) => [method, request]),
-  serverApi("a batch of the server API", "{app}/api/{{method}}", (method, request) => ["batch", { commands: [{ [method]: request }] }]),
-  serverApi("the older server API", "{app}/api", (method, params) => ["", { method, params }]),
+  serverApi("the server API", "/{{method}}", (method, request) => [method, request]),
+  serverApi("a batch of the server API", "/{{method}}", (method, request) => ["batch", { commands: [{ [method]: request }] }]),
+  serverApi("the older server API", "", (method, params) => ["", { method, params }]),
 ];

@@ -85,7 +85,7 @@ export class Wire extends Inbox {
 
   stream(path, { body, headers, decode = (bytes) => this.lines(bytes) } = {}) {
     const sent = request(this.at.origin + path, { method: body === undefined ? "GET" : "POST", headers, agent: false }, (response) => {
-      response.on("data", (data) => this.take(data, decode)).on("close", () => this.ended()).on("error", () => {});
+      response.on("data", (data) => this.take(data, response.statusCode === 200 ? decode : (bytes) => this.lines(bytes))).on("close", () => this.ended()).on("error", () => {});
       this.push({ status: response.statusCode });
     });
     sent.on("error", () => this.ended()).end(body);
@@ -129,7 +129,7 @@ export class CentrifugeWire extends Wire {
     else wire.stream(path, { body: first, ...(isProtobuf && { headers: OCTETS, decode: delimited() }) });
     wire.connected = (await wire.next("the connect", (reply) => reply.id === 1 || reply.connect)).connect;
     const { session, node } = wire.connected ?? {};
-    const emulate = (data) => http(`${base}/emulation`, isProtobuf ? { body: protobuf.encodeEmulationRequest({ session, node, data }), headers: OCTETS } : { body: JSON.stringify({ session, node, data }) });
+    const emulate = (data) => http(`${base}/emulation`, { at, ...(isProtobuf ? { body: protobuf.encodeEmulationRequest({ session, node, data }), headers: OCTETS } : { body: JSON.stringify({ session, node, data }) }) });
     wire.send = (commands) => (wire.write ?? emulate)(encode(commands));
     wire.raw = (data) => (isProtobuf ? Buffer.from(JSON.stringify(data)) : data);
     return wire;

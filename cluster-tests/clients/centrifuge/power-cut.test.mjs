@@ -1,4 +1,4 @@
-// All nodes of a durable cluster die and start again. The gateways and their clients stay.
+// All nodes of a durable cluster die and start again. The gateways and their WebSockets stay.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -31,7 +31,11 @@ test("a new epoch costs no publication, and clients recover with it", async (t) 
   await publishAll(2, 3);
   for (const watched of [...subscriptions, ofDart, dart]) assert.deepEqual(await watched.upTo(3), [1, 2, 3]);
   for (const client of signedIn) assert.deepEqual(await received(client, 3), [[1, 2, 3], [1, 2, 3]]);
-  for (const client of [...signedIn, dart]) assert.equal(client.all("connected").length, 1);
+  // The commands of an emulated session reach no disk, so some may be lost.
+  const isEmulated = (at) => ["http_stream", "sse"].includes(FORMS[at].transport);
+  for (const [at, client] of signedIn.entries()) if (isEmulated(at)) await client.nth("connected", 2);
+  for (const [at, client] of signedIn.entries()) assert.equal(client.all("connected").length, isEmulated(at) ? 2 : 1);
+  assert.equal(dart.all("connected").length, 1);
   assert.equal((await recovering.nth("connecting", 2)).code, 3010);
 
   for (const { sdk } of signedIn) sdk.disconnect();

@@ -92,7 +92,7 @@ impl Fleet {
             shards.handle(now, Input::Agreed(Arc::clone(&agreed)), &mut Vec::new());
             (
                 shards,
-                Outbound::new(me.clone(), namespaces.digest(), Arc::clone(&map)),
+                Outbound::new(me.clone(), namespaces.digests(), Arc::clone(&map)),
             )
         };
         let edge = |n| {

@@ -185,7 +185,7 @@ impl Gateway {
             .iter()
             .flat_map(|worker| &worker.resume_gaps)
         {
-            let kind = GapKind::of(serving.edge.namespaces(), key, *reason, true);
+            let kind = GapKind::of(serving.edge.rules(), key, *reason, true);
             vitals::count_gap(&mut vitals.last_hour, kind);
         }
         if self.mistake == Some(Mistake::FailuresHidden) {
@@ -401,7 +401,9 @@ impl Gateway {
             Some(Mistake::FormatAssumedByGateway) => Format::Two,
             _ => format,
         };
-        let mut edge = Edge::new(me.clone(), &map, namespaces).with_format(format);
+        let mut edge = Edge::new(me.clone(), &map, namespaces)
+            .with_format(format)
+            .with_own_namespaces((*self.setup.namespaces).clone());
         if self.setup.features.has(Feature::SmallLimits) {
             edge = edge.with_slices(self.setup.features.quota(), 4);
         }
@@ -445,6 +447,7 @@ impl Gateway {
         if serving.edge.has_more() {
             serving.edge.handle(now, Input::Continue, &mut effects);
         }
+        serving.pass_rules(out);
         if self.mistake == Some(Mistake::LinkOrder) {
             let decided = effects.split_off(by_edge);
             let is_delivery = |effect: &Effect| {

@@ -65,14 +65,17 @@ const LINES: usize = 40;
 /// Most characters in the name of a group of failures.
 const GROUP_CHARACTERS: usize = 110;
 
-/// What all processes of a world are started with.
+/// What a process is started with.
 #[derive(Debug, Clone)]
 pub struct Setup {
     pub features: Features,
+    /// Those of its own file.
     pub namespaces: Arc<Namespaces>,
     pub mistake: Option<Mistake>,
     /// Whether gateways of an earlier cluster use the bus.
     pub has_strangers: bool,
+    /// Whether nodes may have different namespaces.
+    pub tables_differ: bool,
 }
 
 /// The result of a run.

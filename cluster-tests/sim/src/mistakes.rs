@@ -186,6 +186,8 @@ pub enum Mistake {
     ClearNotWritten,
     /// A worker passes cursors on, although clients may not read the history.
     ClientHistoryIgnored,
+    /// Workers apply only the namespaces of their gateway's file.
+    NodesTablesIgnored,
     /// The leeway for `nbf` also extends `exp`.
     ExpiryWithLeeway,
     /// The exit of a Centrifuge client is lost, in a channel that lists connections.

@@ -7,6 +7,7 @@ use proto::namespace::{
 };
 use serde::{Deserialize, Serialize};
 
+use crate::random::Random;
 use crate::trace::Channel;
 use crate::workload::CHANNELS;
 
@@ -142,5 +143,43 @@ impl Rules {
             .map(|(settings, name)| settings.namespace(name));
         Namespaces::new(all.collect())
             .durable_by_default(self.has(Ack::Disk) && !self.has(Ack::Standby))
+    }
+}
+
+/// In which files the namespaces are written.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Tables {
+    /// All processes have the same table.
+    #[default]
+    Equal,
+    /// Each start of a node has another table with the same effect. Only some starts of gateways have one.
+    AtNodes,
+    /// Gateways have the whole table. Only some starts of nodes have the keys for clients.
+    AtGateways,
+}
+
+impl Tables {
+    /// The table of a node in one of its starts, which `start` tells apart.
+    pub fn of_node(self, mut rules: Rules, start: u64) -> Namespaces {
+        let mut random = Random::new(start);
+        for (index, settings) in rules.0.iter_mut().enumerate() {
+            // Only the last namespace has members.
+            if self != Self::Equal && index < NAMES.len() - 1 {
+                settings.counts_members = random.chance(300);
+            }
+            if self == Self::AtGateways && random.chance(500) {
+                (settings.is_closed, settings.keeps_slow_clients) = (false, false);
+                settings.counts_members = false;
+            }
+        }
+        rules.namespaces()
+    }
+
+    /// The table of a gateway in one of its starts.
+    pub fn of_gateway(self, rules: Rules, start: u64) -> Namespaces {
+        match self == Self::AtNodes && Random::new(start).chance(750) {
+            true => Namespaces::default(),
+            false => rules.namespaces(),
+        }
     }
 }

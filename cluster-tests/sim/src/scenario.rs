@@ -17,7 +17,7 @@ use crate::coverage::Case;
 use crate::faults::{Fault, Window};
 use crate::features::{Feature, Features};
 use crate::mistakes::Mistake;
-use crate::rules::{Ack, Rules};
+use crate::rules::{Ack, Rules, Tables};
 pub use draw::Constraints;
 
 /// Most clients, apart from those of Mastodon.
@@ -51,6 +51,9 @@ pub struct Scenario {
     pub format: Format,
     pub features: Features,
     pub rules: Rules,
+    /// Before format 3, all processes need the whole table.
+    #[serde(default)]
+    pub tables: Tables,
     /// The memory budget of each node. Empty: memory is not counted.
     pub budgets_mib: Vec<usize>,
     /// The paths between nodes that are worse than a local network.

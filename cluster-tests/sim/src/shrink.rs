@@ -109,7 +109,8 @@ fn fewer_parts(scenario: &Scenario) -> Vec<Scenario> {
     });
     let clients = (0..scenario.clients.len())
         .map(|index| changed(scenario, |scenario| _ = scenario.clients.remove(index)));
-    let changes: [fn(&mut Scenario); 7] = [
+    let changes: [fn(&mut Scenario); 8] = [
+        |scenario| scenario.tables = crate::rules::Tables::Equal,
         |scenario| scenario.paths.clear(),
         |scenario| scenario.budgets_mib.clear(),
         |scenario| scenario.zones.clear(),

@@ -22,9 +22,9 @@ use proto::app::App;
 use proto::channel::ChannelKey;
 use proto::console::Event;
 use proto::id::{ConnectionId, GatewayRef};
-use proto::namespace::Namespaces;
 use proto::position::GapReason;
 use proto::position::{Offset, Position};
+use proto::rules::RuleBook;
 use proto::time::{Timestamp, UnixTime};
 
 use super::client::{self, Client, Command, Handshake, Peer, Socket, Tokens};
@@ -72,7 +72,8 @@ pub struct Worker {
     core: worker::Worker<Socket>,
     app: Arc<App>,
     protected_app: Arc<App>,
-    namespaces: Arc<Namespaces>,
+    /// The rules for event streams, whose route decides.
+    book: Arc<RuleBook>,
     mistake: Option<Mistake>,
     clients: Vec<Client>,
     inputs: VecDeque<Input>,
@@ -82,12 +83,15 @@ pub struct Worker {
 
 impl Worker {
     /// A worker without connections.
-    pub fn new(number: u8, gateway: GatewayRef, now: Timestamp, setup: &Setup) -> Self {
+    pub fn new(
+        number: u8,
+        gateway: GatewayRef,
+        now: Timestamp,
+        setup: &Setup,
+        book: &Arc<RuleBook>,
+    ) -> Self {
         let Setup {
-            features,
-            namespaces,
-            mistake,
-            ..
+            features, mistake, ..
         } = setup;
         let (counts, mistake) = (features.has(Feature::Counts), *mistake);
         let id = WorkerId(number);
@@ -98,14 +102,14 @@ impl Worker {
             outbox_bytes_max: 4 * 1_024,
             outbox_age_max: Duration::from_secs(20),
             budget_bytes: 64 * 1_024,
-            namespaces: Namespaces::clone(namespaces),
+            book: Arc::clone(book),
         };
         Self {
             id,
             core: worker::Worker::new(id, config, now),
             app: Arc::new(client::app(counts)),
             protected_app: Arc::new(client::protected_app(counts)),
-            namespaces: Arc::clone(namespaces),
+            book: Arc::clone(book),
             mistake,
             queries: Vec::new(),
             resume_gaps: Vec::new(),
@@ -118,6 +122,12 @@ impl Worker {
             effects: Vec::new(),
             ticked_at: now,
         }
+    }
+
+    /// The route has new rules at once, and the worker in the order of its inputs.
+    pub fn set_rules(&mut self, book: &Arc<RuleBook>) {
+        self.book = Arc::clone(book);
+        self.push(Input::Rules(Arc::clone(book)));
     }
 
     /// Adds an input.
@@ -167,7 +177,7 @@ impl Worker {
                 // The token of a stream names all its channels.
                 let caller = Caller {
                     proof: Proof::Approval,
-                    ..Caller::new(&app, &self.namespaces, Principal::Client)
+                    ..Caller::new(&app, &self.book, Principal::Client)
                 };
                 let authorize = |key: &ChannelKey| {
                     caller

@@ -391,6 +391,7 @@ impl World {
                 namespaces: Arc::new(mistakes::rules(scenario).namespaces()),
                 mistake: scenario.mistake,
                 has_strangers: scenario.replaces.is_some(),
+                tables_differ: scenario.tables != crate::rules::Tables::Equal,
             },
             now: Moment(0),
             step: 0,

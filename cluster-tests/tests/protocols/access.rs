@@ -8,7 +8,7 @@ use anyhow::Result;
 use cluster_tests::client::Pusher;
 use cluster_tests::cluster::Cluster;
 use cluster_tests::memory::{Cgroup, check_peak};
-use cluster_tests::nats::{Folder, free_address};
+use cluster_tests::nats::{self, Folder, free_address};
 use cluster_tests::process::{Dev, binary, command_of, is_debug_build, older_or_skip};
 use cluster_tests::single::Single;
 use cluster_tests::verify::{is_soak, times};
@@ -40,7 +40,8 @@ async fn against(server: &Dev, file: &str, backend: &str, more: &[(&str, &str)])
     run_node_test(file, &places, || server.log()).await
 }
 
-/// Runs a file of tests against three nodes of a program and two gateways of this version.
+/// Runs a file of tests against three nodes of a program and two gateways of this version. Only the
+/// nodes have the namespaces, unless they are too old to send them.
 async fn in_a_cluster(nodes: &Path, apps: &str, file: &str) -> Result<()> {
     let (mut cluster, backend, folder) = (
         Cluster::empty(&NODES).await?,
@@ -55,6 +56,8 @@ async fn in_a_cluster(nodes: &Path, apps: &str, file: &str) -> Result<()> {
             .await?;
     }
     cluster.binary = binary().to_owned();
+    let is_older = nodes != binary();
+    let apps = apps.replace(namespaces(), if is_older { namespaces() } else { "" });
     cluster
         .add_gateways_of(&apps.replace("BACKEND", &backend), &["c1", "c2"])
         .await?;
@@ -66,6 +69,7 @@ async fn in_a_cluster(nodes: &Path, apps: &str, file: &str) -> Result<()> {
         ("DUNLIN_ADMIN", cluster.node("n1").admin.clone()),
         ("BACKEND", format!("http://{backend}")),
         ("APPS", OF_FILE.into()),
+        ("HAS_OLDER_NODES", if is_older { "1" } else { "" }.into()),
         ("SHARE", if is_soak() { "" } else { "1" }.into()),
     ];
     run_node_test(file, &places, || {
@@ -78,8 +82,12 @@ async fn table_in_a_server(program: &Path, more: &[(&str, &str)]) -> Result<()> 
     let (place, backend) = (Single::new()?, free_address()?);
     let command = place.command(&APPS.replace("BACKEND", &backend))?;
     let server = Dev::start_command(of_program(program, &command)).await?;
-    let more = [more, &[("APPS", OF_FILE)]].concat();
-    against(&server, "access/table.test.mjs", &backend, &more).await
+    // In two runs, so that each stays well within the time of a script.
+    for apps in ["plain,events", "migrated,proxied"] {
+        let more = [more, &[("APPS", apps)]].concat();
+        against(&server, "access/table.test.mjs", &backend, &more).await?;
+    }
+    Ok(())
 }
 
 async fn table_in_dev(program: &Path, more: &[(&str, &str)]) -> Result<()> {
@@ -143,6 +151,39 @@ async fn every_way_to_disconnect_ends_a_user_in_all_protocols() -> Result<()> {
 #[tokio::test]
 async fn status_fails_while_all_attempts_at_an_app_are_refused() -> Result<()> {
     crate::protocols::token_clients::with_own_servers("access/outcomes.test.mjs").await
+}
+
+#[tokio::test]
+async fn a_plain_app_serves_all_protocols_and_says_what_is_off() -> Result<()> {
+    crate::protocols::token_clients::with_own_servers("access/plain.test.mjs").await
+}
+
+/// Runs a file of tests that start their own clusters.
+async fn with_own_clusters(file: &str, older: Option<&Path>) -> Result<()> {
+    let mut places = vec![
+        ("DUNLIN_URL", "http://127.0.0.1:0".to_owned()),
+        ("NATS_SERVER", nats::binary()?.display().to_string()),
+    ];
+    places.extend(older.map(|older| ("OLDER_DUNLIN", older.display().to_string())));
+    run_node_test(file, &places, String::new).await
+}
+
+#[tokio::test]
+async fn a_cluster_has_one_table_of_namespaces_and_names_gateways_that_differ() -> Result<()> {
+    with_own_clusters("access/cluster.test.mjs", None).await
+}
+
+#[tokio::test]
+async fn an_upgrade_lists_the_settings_that_will_take_effect() -> Result<()> {
+    match older_or_skip() {
+        Some(older) => with_own_clusters("access/upgrade.test.mjs", Some(&older)).await,
+        None => Ok(()),
+    }
+}
+
+#[tokio::test]
+async fn one_chat_runs_in_dev_a_server_a_cluster_and_the_chart() -> Result<()> {
+    with_own_clusters("access/shapes.test.mjs", None).await
 }
 
 /// The referee's breach while subscribers are refused for 18 s.

@@ -11,6 +11,7 @@ use axum::response::{IntoResponse, Json, Response};
 use axum::routing::{get, post};
 use dunlin_apps::{CLUSTER, Listing};
 use dunlin_config::app::AppConfig;
+use proto::app::centrifuge::TABLE_REMOVED;
 use proto::catalog::{Catalog, Change, Entry};
 use proto::error::ErrorCode;
 use proto::id::AppId;
@@ -89,7 +90,14 @@ async fn perform(id: &str, verb: &str, mut request: ChangeRequest) -> Result<Res
         let says = match &prepared {
             Ok((_, app)) => {
                 let is_enabled = app.as_ref().is_some_and(|app| app.enabled);
-                Ok(app_plan::sentences(&id, &edit, is_enabled, &used))
+                let mut says = app_plan::sentences(&id, &edit, is_enabled, &used);
+                says.extend(side_effect(&catalog, &id, app.as_ref()).map(|effect| match effect {
+                    SideEffect::TableRemoved => format!("Take care: {TABLE_REMOVED}."),
+                    SideEffect::SecondTable(first) => format!(
+                        "If app {first} has the paths without /app/KEY, it gets bare_paths = true, and keeps them."
+                    ),
+                }));
+                Ok(says)
             }
             Err(invalid @ (400, _)) => return Err(invalid.clone()),
             Err((_, why)) => Err(format!("Not possible: {}.", why.trim_end_matches('.'))),
@@ -104,6 +112,12 @@ async fn perform(id: &str, verb: &str, mut request: ChangeRequest) -> Result<Res
             return Ok(response);
         }
         let (change, app) = prepared?;
+        if let Some(SideEffect::SecondTable(first)) = side_effect(&catalog, &id, app.as_ref())
+            && let Some(pinning) = pin_bare_paths(&request.admin, &catalog, &first).await?
+        {
+            tenants.change(pinning).await.map_err(|why| (503, why))?;
+            continue;
+        }
         let mut own = request
             .admin
             .apps
@@ -122,6 +136,59 @@ async fn perform(id: &str, verb: &str, mut request: ChangeRequest) -> Result<Res
         }
     }
     Err((503, "other changes keep coming first; try again".into()))
+}
+
+/// What a change does beyond the keys that it names.
+enum SideEffect {
+    /// The app loses `[apps.centrifuge]`.
+    TableRemoved,
+    /// The app gets `[apps.centrifuge]`, so this one is no longer the only stored app with it.
+    SecondTable(AppId),
+}
+
+fn side_effect(catalog: &Catalog, id: &AppId, new: Option<&AppConfig>) -> Option<SideEffect> {
+    let migrated = Vec::from_iter(stored(catalog).filter(AppConfig::is_from_centrifugo));
+    let had_table = migrated.iter().any(|app| app.id == *id);
+    match (new?, &migrated[..]) {
+        (new, _) if had_table => (!new.is_from_centrifugo()).then_some(SideEffect::TableRemoved),
+        (new, [only]) if new.is_from_centrifugo() => {
+            let is_unsettled = [new, only]
+                .iter()
+                .all(|app| app.key_for_bare_paths().is_none());
+            is_unsettled.then(|| SideEffect::SecondTable(only.id.clone()))
+        }
+        _ => None,
+    }
+}
+
+/// The change that writes `bare_paths` into a stored app, if gateways serve these paths for it.
+async fn pin_bare_paths(
+    admin: &Admin,
+    catalog: &Catalog,
+    id: &AppId,
+) -> Result<Option<Change>, Refusal> {
+    let range = AppRange {
+        prefix: id.to_string(),
+        ..AppRange::default()
+    };
+    let used = usage::of_cluster(admin, range).await?;
+    let mut access = used
+        .apps
+        .iter()
+        .filter(|app| app.id == *id)
+        .flat_map(|app| &app.access);
+    let known = catalog
+        .entries
+        .get(id)
+        .and_then(|entry| entry.settings.as_ref());
+    let Some(known) = known.filter(|_| access.any(|access| access.bare_paths)) else {
+        return Ok(None);
+    };
+    let mut settings: Settings = serde_json::from_str(known.0.expose()).unwrap_or_default();
+    if let Some(Value::Object(table)) = settings.get_mut("centrifuge") {
+        table.insert("bare_paths".into(), true.into());
+    }
+    prepare(admin, catalog, id, Edit::Set(settings)).map(|(change, _)| Some(change))
 }
 
 fn prepare(

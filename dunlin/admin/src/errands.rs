@@ -15,7 +15,7 @@ use proto::app::{App, Apps};
 use proto::console::Subject;
 use proto::id::AppId;
 use proto::inspection::{Answer, Question};
-use proto::namespace::Namespaces;
+use proto::rules::RuleBook;
 use proto::subject::Address;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -27,7 +27,7 @@ use super::channels::owners::Owners;
 use super::console::evidence::{self, Sources};
 use super::inspect::answer;
 use super::reporter::GatewayPart;
-use super::{Admin, Role, bundle, usage};
+use super::{Admin, Role, bundle, differences, usage};
 
 /// Maximum time for an errand that needs no other process.
 pub(super) const QUICK: Duration = Duration::from_secs(2);
@@ -52,12 +52,17 @@ pub(super) struct GatewayHandles {
     pub(super) admission: gateway::SharedAdmission,
     pub(super) apps: watch::Receiver<Arc<Apps>>,
     pub(super) serves_mastodon: bool,
-    pub(super) namespaces: Namespaces,
+    book: watch::Receiver<Arc<RuleBook>>,
     /// The port for clients, and whether it has TLS.
     pub(super) port: (u16, bool),
 }
 
 impl GatewayHandles {
+    /// The rules of channels in force.
+    pub(super) fn book(&self) -> Arc<RuleBook> {
+        Arc::clone(&self.book.borrow())
+    }
+
     /// The app with exactly this id.
     pub(super) fn app(&self, id: &AppId) -> Option<Arc<App>> {
         let app = self.apps.borrow().by_id(id.as_str()).cloned();
@@ -94,7 +99,7 @@ impl Errands {
             admission: part.admission.clone(),
             apps: part.apps.clone(),
             serves_mastodon: part.mastodon.is_some(),
-            namespaces: part.namespaces.clone(),
+            book: part.book.clone(),
             port: (part.port, part.has_tls),
         });
     }
@@ -292,6 +297,9 @@ async fn perform(admin: &Admin, errand: Errand) -> Reply {
                     .disconnect(&Subject::User(app, user))
                     .await;
                 json!(closed.ok_or((503, "the gateway is shutting down".to_owned()))?)
+            }
+            Errand::Digests { salt, by_app } => {
+                differences::at_gateway(gateway()?, salt, by_app).await?
             }
             Errand::Describe => json!(bundle::describe(admin).await?),
             Errand::Usage(range) => json!(usage::at_gateway(admin, gateway()?, &range)),

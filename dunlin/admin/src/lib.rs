@@ -68,6 +68,11 @@ mod channels;
 #[expect(clippy::disallowed_methods, reason = "shell: dates traces")]
 mod console;
 mod dashboard;
+#[expect(
+    clippy::disallowed_methods,
+    reason = "shell: asks gateways at intervals"
+)]
+mod differences;
 #[expect(clippy::disallowed_methods, reason = "shell: a task for each errand")]
 mod errands;
 #[expect(clippy::disallowed_methods, reason = "shell: gives orders random ids")]
@@ -84,6 +89,7 @@ pub mod journal;
     reason = "shell: records when a channel was opened"
 )]
 mod live;
+mod namespaces;
 #[expect(
     clippy::disallowed_methods,
     reason = "shell: records the time of events"
@@ -215,6 +221,15 @@ impl Admin {
         self.errands.sources.set(&parts);
         if let Some(node) = &parts.node {
             self.exporter.node.get_or_init(|| Arc::clone(&node.metrics));
+        }
+        // Dropping the set ends the task.
+        let mut background = JoinSet::new();
+        if let Some(node) = parts.node.as_ref().filter(|_| self.role == Role::Node) {
+            background.spawn(differences::watch(
+                self.clone(),
+                node.name.clone(),
+                node.view.clone(),
+            ));
         }
         let reporter = tokio::spawn(reporter::run(
             self.clone(),

@@ -28,6 +28,7 @@ use proto::id::{GatewayId, GatewayRef, Incarnation, NodeId};
 use proto::inspection::{Answer, Question};
 use proto::namespace::Namespaces;
 use proto::outcome::Verdict;
+use proto::rules::RuleBook;
 use proto::subject::Address;
 use proto::time::{Timestamp, UnixTime};
 use proto_bus::conditions::{self, of_clients, of_nodes};
@@ -35,6 +36,7 @@ use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
+use super::namespaces::{self, NamespaceReview};
 use super::notices::Notices;
 use super::{Admin, journal};
 
@@ -75,7 +77,9 @@ pub struct GatewayPart {
     pub apps: watch::Receiver<Arc<Apps>>,
     pub follower: mpsc::Sender<Mail>,
     pub mastodon: Option<Arc<gateway::protocol::mastodon::Mastodon>>,
+    /// Those of its own file.
     pub namespaces: Namespaces,
+    pub book: watch::Receiver<Arc<RuleBook>>,
     /// The port on which it listens for clients.
     pub port: u16,
     pub has_tls: bool,
@@ -91,6 +95,7 @@ struct Reporter {
     deliveries: DeliveryMeter,
     demand: Demand,
     notices: Notices,
+    namespaces: NamespaceReview,
     /// When the process was ready for the first time.
     ready_at: Option<Timestamp>,
 }
@@ -119,6 +124,7 @@ pub(super) async fn run(admin: Admin, parts: Parts, address: String) {
         deliveries: DeliveryMeter::default(),
         demand: Demand::default(),
         notices: Notices::default(),
+        namespaces: NamespaceReview::default(),
         ready_at: None,
     };
     let mut ticks = interval(PERIOD);
@@ -127,6 +133,7 @@ pub(super) async fn run(admin: Admin, parts: Parts, address: String) {
         tokio::select! {
             _ = ticks.tick() => {
                 reporter.measure(Timestamp::now());
+                reporter.namespaces.update(&reporter.admin, &reporter.parts);
                 reporter.send_notice(Timestamp::now());
                 reporter.report(Timestamp::now()).await;
             }
@@ -304,6 +311,8 @@ impl Reporter {
         }
         let bytes = crate::telemetry::process::resident_bytes();
         self.process.memory_mb = (bytes >> 20) as u32;
+        self.process.pending = (self.admin.format() < Format::LATEST)
+            .then(|| namespaces::pending(&self.parts, &self.namespaces));
         if let Some(part) = &self.parts.gateway {
             let mut vitals = self.gateway.vitals.clone();
             vitals.lacks_postgres = part

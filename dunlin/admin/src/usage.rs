@@ -1,5 +1,7 @@
 //! `/admin/apps/usage`: asks all gateways for their apps, and adds up their figures.
 
+use std::sync::Arc;
+
 use admin_core::api::usage::{APPS_PER_PAGE, AppAccess, AppRange, AppUsage, Usage};
 use admin_core::errand::Errand;
 use apps_core::edit::Refusal;
@@ -50,11 +52,12 @@ pub(super) fn at_gateway(
         .iter()
         .flat_map(|listing| page(&listing.borrow(), range))
         .collect();
+    let (served_apps, book) = (Arc::clone(&gateway.apps.borrow()), gateway.book());
     for app in &mut apps {
         let id = app.id.clone();
         // Its port belongs to Mastodon alone.
         let served = gateway.app(&id).filter(|_| !gateway.serves_mastodon);
-        app.access = served.map(|app| AppAccess::of(&app, &gateway.namespaces, gateway.port));
+        app.access = served.map(|app| AppAccess::of(&app, (&served_apps, &book), gateway.port));
         let connections = gateway.admission.connections_of(&id);
         app.measure(
             connections.into(),

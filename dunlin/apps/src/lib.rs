@@ -23,13 +23,14 @@ use dunlin_config::Clients;
 use dunlin_config::app::AppConfig;
 use dunlin_config::reload::{AppsConfig, Source};
 use proto::app::Apps;
+use proto::app::centrifuge::TABLE_REMOVED;
 use proto::app::changes::Changes;
 use proto::format::Format;
 use proto::id::{AppId, GatewayId};
 use proto::subject::Address;
 use proto::time::Timestamp;
 use proto_bus::conditions;
-use proto_bus::conditions::of_gateways::{NO_APPS, WEBHOOKS_NOT_IN_FORCE};
+use proto_bus::conditions::of_gateways::{BARE_PATHS_CONTESTED, NO_APPS, WEBHOOKS_NOT_IN_FORCE};
 use serde::Serialize;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
@@ -88,6 +89,8 @@ pub struct Follower {
     /// Those of the database and of the cluster.
     problems: BTreeMap<&'static str, Vec<Problem>>,
     needs_apps: bool,
+    /// Whether all sources have been known once. Until then, an app that appears is no change.
+    has_been_whole: bool,
 }
 
 /// The gateway of a follower.
@@ -105,6 +108,11 @@ impl Follower {
         if clients.are_apps_replaced {
             tracing::warn!(
                 "--app or DUNLIN_APPS replaces all [[apps]] of the configuration file, so their settings are ignored; use only one of the two"
+            );
+        }
+        if clients.are_client_events_ignored {
+            tracing::warn!(
+                "--client-events or DUNLIN_CLIENT_EVENTS has no effect, because it is only for the apps of --app; other apps have the key client_events"
             );
         }
         for (name, (verdict, why)) in &clients.foreign {
@@ -136,6 +144,7 @@ impl Follower {
             counted: Vec::new(),
             problems: BTreeMap::new(),
             needs_apps: !clients.mastodon,
+            has_been_whole: false,
         };
         let first = follower.combine();
         warn_about_changes(&Apps::default(), &first);
@@ -290,6 +299,13 @@ known.cloned()
             .collect();
         let catalog = self.mirror.catalog();
         let mut apps = Apps::new(served().map(|listed| listed.app.app()));
+        if self.has_been_whole {
+            apps = apps.keeping_bare_paths(&self.apps.borrow());
+        }
+        self.has_been_whole |= catalog.is_some() && self.database.is_some();
+        let conflicts = apps.bare_path_conflicts();
+        let conflicts = conflicts.map(|(id, why)| (id.to_string(), why)).collect();
+        conditions::replace(BARE_PATHS_CONTESTED, &conflicts);
         apps.is_partial = catalog.is_none()
             || self.database.is_none()
             || self.mirror.declarations().next().is_some();
@@ -369,8 +385,12 @@ pub fn list<const N: usize>(sources: [(&'static str, &[AppConfig]); N]) -> Vec<L
 /// Warns when an app gets settings that are valid, and probably not meant.
 fn warn_about_changes(old: &Apps, new: &Apps) {
     for app in new.iter() {
+        let was = old.by_id(app.id.as_str());
+        if was.is_some_and(|was| was.centrifugo().is_some()) && app.centrifugo().is_none() {
+            tracing::warn!(app = %app.id, "{TABLE_REMOVED}");
+        }
         let warnings = app.warnings();
-        let known = old.by_id(app.id.as_str()).filter(|_| !warnings.is_empty());
+        let known = was.filter(|_| !warnings.is_empty());
         let known = known.map(|known| known.warnings()).unwrap_or_default();
         for warning in warnings {
             if !known.contains(&warning) {

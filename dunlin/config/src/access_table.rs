@@ -7,7 +7,8 @@ use gateway::core::access::{
 use gateway::core::token::{self, Grant, Purpose};
 use proto::app::{App, Secret};
 use proto::channel::{Alphabet, ChannelName};
-use proto::namespace::{Namespaces, Presence};
+use proto::namespace::Presence;
+use proto::rules::RuleBook;
 use proto::time::UnixTime;
 use serde_json::json;
 
@@ -43,7 +44,9 @@ fn grant(app: &App, credential: &str) -> Result<Option<Grant>, token::Error> {
     let mut secret = app.secret.clone();
     match credential {
         "token" | "c-token" => {}
-        "narrow" => claims = json!({"sub": "me", "exp": 2_000, "subscribe": ["elsewhere"]}),
+        "narrow" | "c-narrow" | "c-widened" | "c-borrowed" => {
+            claims = json!({"sub": "me", "exp": 2_000, "subscribe": ["elsewhere"]})
+        }
         "expired" | "c-expired" => claims["exp"] = 1.into(),
         "foreign" => secret = Secret::new("the secret of another app"),
         "issuer" | "banned" | "c-issuer" => {
@@ -72,6 +75,8 @@ struct Attempt<'a> {
     caller: Caller<'a>,
     credential: &'a str,
     channel: ChannelName,
+    /// The token of the app that it shows with a subscription.
+    second: Option<&'a Grant>,
 }
 
 impl Attempt<'_> {
@@ -103,11 +108,12 @@ impl Attempt<'_> {
             _ if self.is_personal() => Proof::Order,
             "signature" if self.channel.user().is_none_or(|user| user == "me") => Proof::Approval,
             "c-granted" => Proof::Approval,
-            "c-stolen" => return Err("bad"),
+            "c-stolen" | "c-borrowed" => return Err("bad"),
             _ => Proof::None,
         };
         self.decide(Caller {
             proof,
+            grant: self.second.or(self.caller.grant),
             ..self.caller
         })
     }
@@ -132,7 +138,7 @@ impl Attempt<'_> {
     fn listed<A>(&self, decided: Decided<A>) -> Decided<A> {
         let rules = self
             .caller
-            .namespaces
+            .book
             .rules(decided.as_ref().map_err(|cell| *cell)?.0.key());
         let is_shown =
             |presence| presence == Presence::List || self.caller.principal == Principal::Client;
@@ -160,11 +166,14 @@ impl Attempt<'_> {
             .map(|(allowed, _)| allowed.rights().basis);
         let caller = Caller {
             subscription,
+            grant: subscription.and(self.second).or(self.caller.grant),
             ..self.caller
         };
         match (action, caller.principal) {
             // A stolen token ends the connection.
-            _ if self.credential == "c-stolen" && !self.is_personal() => "bad",
+            _ if ["c-stolen", "c-borrowed"].contains(&self.credential) && !self.is_personal() => {
+                "bad"
+            }
             ("subscribe", _) => cell(self.subscribe()),
             ("wish", _) if self.is_personal() => "yes",
             ("wish", _) => self
@@ -189,18 +198,18 @@ impl Attempt<'_> {
     }
 }
 
-fn cell(
-    app: &App,
-    namespaces: &Namespaces,
-    [credential, action, channel]: [&str; 3],
-) -> &'static str {
+fn cell(app: &App, book: &RuleBook, [credential, action, channel]: [&str; 3]) -> &'static str {
+    let second = grant(app, "token").ok().flatten();
     let grant = grant(app, credential);
+    let settings = app.centrifuge.as_ref().unwrap();
     let principal = match credential {
         "wrong-secret" | "wrong-api-key" => return "bad",
         "secret" => Principal::Backend,
-        _ if !credential.starts_with("c-") && credential != "api-key" => Principal::Client,
-        _ if grant.is_err() || app.centrifuge.is_none() => return "bad",
-        "api-key" => Principal::ApiKey,
+        "api-key" | "c-user" if settings.is_plain() => return "bad",
+        "id-api-key" if !settings.accepts_app_credentials() => return "bad",
+        "api-key" | "id-api-key" => Principal::ApiKey,
+        _ if !credential.starts_with("c-") => Principal::Client,
+        _ if grant.is_err() => return "bad",
         "c-none" => Principal::Connected(""),
         _ => Principal::Connected("me"),
     };
@@ -214,12 +223,13 @@ fn cell(
     let grant = grant.ok().flatten();
     let caller = Caller {
         grant: grant.as_ref(),
-        ..Caller::new(app, namespaces, principal)
+        ..Caller::new(app, book, principal)
     };
     Attempt {
         caller,
         credential,
         channel,
+        second: second.as_ref().filter(|_| credential == "c-widened"),
     }
     .cell(action)
 }
@@ -227,8 +237,8 @@ fn cell(
 #[test]
 fn the_core_decides_each_cell_as_it_is_written() {
     let mut file = File::parse(&APPS.replace("BACKEND", "127.0.0.1:1")).unwrap();
-    file.sections.apps.push(crate::Dev::app().unwrap());
-    let namespaces = crate::namespaces(&file.sections.namespaces);
+    file.sections.apps.push(crate::Dev::app(false).unwrap());
+    let book = crate::namespaces(&file.sections.namespaces).into();
     let apps = Vec::from_iter(file.sections.apps.iter().map(|app| app.app()));
     let (mut ids, mut cells, mut wrong) = ("", 0, Vec::new());
     for line in TABLE.lines().skip_while(|line| !line.starts_with("app ")) {
@@ -249,8 +259,7 @@ fn the_core_decides_each_cell_as_it_is_written() {
             let app = apps.iter().find(|app| app.id.as_str() == id).expect(id);
             for credential in credentials.split(',') {
                 for action in actions.split(',') {
-                    let decide =
-                        |(_, channel)| cell(app, &namespaces, [credential, action, channel]);
+                    let decide = |(_, channel)| cell(app, &book, [credential, action, channel]);
                     let decided = Vec::from_iter(entries("channel").map(decide));
                     cells += decided.len();
                     if decided != written {

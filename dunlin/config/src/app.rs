@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use proto::app::AppLimits;
 use proto::app::Rate;
+use proto::app::leniency::Leniency;
 use proto::app::origin::AllowedOrigin;
 use proto::app::{
     App, Bounds, CLIENT_EVENTS_PER_S_DEFAULT, PAYLOAD_BYTES_DEFAULT, PAYLOAD_BYTES_LIMIT, Secret,
@@ -19,7 +20,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use serde_json::Value;
 
 use super::app_argument::AppText;
-use super::centrifuge::CentrifugeConfig;
+use super::centrifuge::{Centrifuge, CentrifugeConfig};
 use super::issuer::{IssuerConfig, issuers};
 use super::webhook::WebhookConfig;
 use super::written;
@@ -94,7 +95,7 @@ pub struct AppConfig {
     /// Maximum bytes of a user's `user_info`, 0 to 2048.
     #[serde(deserialize_with = "written::bytes", default = "user_info_default")]
     pub(crate) user_info_bytes_max: usize,
-    /// Whether clients may send client events (`client-…`) in private and presence channels that they are subscribed to, except encrypted channels. `dunlin dev` enables them for apps that are not in the file.
+    /// Whether clients may send client events (`client-…`) in private and presence channels that they are subscribed to, except encrypted channels. Centrifuge clients need it to publish there. Apps of `--app` have `--client-events`; `dunlin dev` enables them for apps that are not in the file.
     #[serde(deserialize_with = "written::boolean", default)]
     pub client_events: bool,
     /// Whether to count subscribers. Clients then receive `pusher:subscription_count` events, and backends can request the count with `info`.
@@ -119,9 +120,20 @@ pub struct AppConfig {
     /// The identity providers whose tokens the app accepts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     issuers: Vec<IssuerConfig>,
-    /// The settings of the Centrifuge protocol.
+    /// Whether the app also has the paths of the Centrifuge protocol without `/app/KEY`, such as `/connection/websocket` and `/api`. Clients then need no key. Only one app can have them. If no app sets this to `true`, the only app with `[apps.centrifuge]` has them.
+    #[serde(
+        deserialize_with = "written::boolean",
+        default,
+        skip_serializing_if = "Option::is_none"
+    )]
+    bare_paths: Option<bool>,
+    /// `false` turns the Centrifuge protocol off. A table has the settings of an app that comes from Centrifugo.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) centrifuge: Option<CentrifugeConfig>,
+    #[schemars(with = "Option<CentrifugeConfig>")]
+    pub(crate) centrifuge: Option<Centrifuge>,
+    /// Set if `dunlin dev` has opened the app: whether production would have client events.
+    #[serde(skip)]
+    production_has_events: Option<bool>,
 }
 
 /// A secret that is printed as `***`.
@@ -153,7 +165,9 @@ impl AppConfig {
             connections_scope: ConnectionsScope::default(),
             webhooks: Vec::new(),
             issuers: Vec::new(),
+            bare_paths: None,
             centrifuge: None,
+            production_has_events: None,
             allowed_origins: any_origin(),
             connections_max: 0,
             connects_per_s: 0,
@@ -221,7 +235,7 @@ impl AppConfig {
         if let Some((name, least, most)) = self.out_of_bounds() {
             return Err((name.into(), format!("{name}: expected {least} to {most}")));
         }
-        if let Some(centrifuge) = &self.centrifuge {
+        if let Some(centrifuge) = self.table() {
             centrifuge.settings()?;
             centrifuge.check_apart_from(&self.secret)?;
             if let Some(previous) = self.previous_secret() {
@@ -261,15 +275,40 @@ impl AppConfig {
     pub fn needed_format(&self) -> Option<(Format, &'static str)> {
         let of_third = (self.members_are_users.then_some("members_are_users"))
             .or_else(|| self.issuers.iter().find_map(IssuerConfig::key_of_format_3))
-            .or_else(|| self.centrifuge.as_ref()?.key_of_format_3());
+            .or(self.bare_paths.map(|_| "bare_paths"))
+            .or_else(|| match self.centrifuge.as_ref()? {
+                Centrifuge::Switch(_) => Some("a boolean in centrifuge"),
+                Centrifuge::Table(table) => table.key_of_format_3(),
+            });
         let issuers = (!self.issuers.is_empty()).then_some("issuers");
         let of_second = issuers.or(self.centrifuge.as_ref().map(|_| "centrifuge"));
         (of_third.map(|key| (Format::Three, key))).or(of_second.map(|key| (Format::Two, key)))
     }
 
-    /// Whether it has the Centrifuge settings of `dunlin dev`, whose secrets everybody knows.
-    pub fn has_development_centrifuge(&self) -> bool {
-        self.centrifuge == Some(CentrifugeConfig::for_development())
+    /// Allows client events, and makes the app note what production would refuse.
+    pub(super) fn open_for_development(&mut self) {
+        self.production_has_events = Some(std::mem::replace(&mut self.client_events, true));
+    }
+
+    /// Whether it has `[apps.centrifuge]`.
+    pub fn is_from_centrifugo(&self) -> bool {
+        self.table().is_some()
+    }
+
+    /// The key by which it asks for the paths without `/app/KEY`, if it does.
+    pub fn key_for_bare_paths(&self) -> Option<&'static str> {
+        let in_table = self.table().filter(|table| table.bare_paths);
+        let in_app = self.bare_paths.filter(|is_set| *is_set);
+        in_table
+            .map(|_| "centrifuge.bare_paths")
+            .or(in_app.map(|_| "bare_paths"))
+    }
+
+    fn table(&self) -> Option<&CentrifugeConfig> {
+        match self.centrifuge.as_ref()? {
+            Centrifuge::Table(table) => Some(table),
+            Centrifuge::Switch(_) => None,
+        }
     }
 
     /// Whether gateways have to share their numbers of connections.
@@ -370,8 +409,19 @@ impl AppConfig {
         let patience = u64::from(self.user_authentication_timeout_s);
         app.authentication_timeout = (patience > 0).then(|| Duration::from_secs(patience));
         app.issuers = issuers(&self.issuers).unwrap_or_default();
-        app.centrifuge =
-            (self.centrifuge.as_ref()).and_then(|config| config.settings().ok().map(Arc::new));
+        match &self.centrifuge {
+            Some(Centrifuge::Table(table)) => app.centrifuge = table.settings().ok().map(Arc::new),
+            Some(Centrifuge::Switch(false)) => app.centrifuge = None,
+            Some(Centrifuge::Switch(true)) | None => {}
+        }
+        app.bare_paths = self.key_for_bare_paths().is_some();
+        app.leniency = self.production_has_events.map(|client_events| {
+            let plain = App::new(self.id.clone(), &self.key, self.secret.expose());
+            Arc::new(Leniency::beside(App {
+                client_events,
+                ..plain
+            }))
+        });
         app
     }
 }

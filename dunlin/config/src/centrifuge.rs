@@ -2,6 +2,7 @@
 
 mod namespace;
 mod proxy;
+mod switch;
 #[cfg(test)]
 mod tests;
 mod tokens;
@@ -12,7 +13,7 @@ use std::time::Duration;
 
 use proto::app::Secret;
 use proto::app::centrifuge::{
-    ANY_NAMESPACE, Anonymous, Api, Options, PATHS, Proxy, Settings, is_credential,
+    ANY_NAMESPACE, Anonymous, Api, Options, PATHS, Policy, Proxy, Settings, is_credential,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -22,12 +23,20 @@ use super::webhook::number;
 use super::{Dev, written};
 use namespace::CentrifugeNamespace;
 use proxy::CentrifugeProxy;
+pub(crate) use switch::Centrifuge;
 use tokens::CentrifugeTokens;
 
-/// Serves the [Centrifuge protocol](../protocol/centrifuge.md) for this app. Without this table, it is off.
+/// The settings of an app that [comes from Centrifugo](../migrate/centrifugo.md). Its namespaces then decide about access in all protocols.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct CentrifugeConfig {
+    /// Whether Centrifuge clients may also show tokens of the app, and backends its secret at `/apps/ID/api`. Every such token then has the rights of a connected user, and passes no connect proxy.
+    #[serde(
+        deserialize_with = "written::boolean",
+        default,
+        skip_serializing_if = "Option::is_none"
+    )]
+    app_tokens: Option<bool>,
     /// Key of the server API. Without one, there is no server API.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]
@@ -151,14 +160,14 @@ struct Proxies(BTreeMap<String, Arc<Proxy>>);
 
 impl CentrifugeConfig {
     /// The settings of `dunlin dev`: every channel allows everything.
-    pub(crate) fn for_development() -> Self {
+    fn for_development() -> Self {
         let mut namespace = serde_json::json!({ "name": "*", "presence": true, "join_leave": true, "allow_tags_filter": true, "allow_user_limited_channels": true });
         for action in ["subscribe", "publish", "history", "presence"] {
             for clients in ["client", "anonymous"] {
                 namespace[format!("allow_{action}_for_{clients}")] = true.into();
             }
         }
-        let settings = serde_json::json!({ "api_key": Dev::SECRET, "anonymous": "always", "tokens": { "secret": Dev::TOKEN_SECRET }, "namespaces": [namespace] });
+        let settings = serde_json::json!({ "app_tokens": true, "api_key": Dev::SECRET, "anonymous": "always", "tokens": { "secret": Dev::TOKEN_SECRET }, "namespaces": [namespace] });
         serde_json::from_value(settings).expect("these keys exist")
     }
 
@@ -168,6 +177,7 @@ impl CentrifugeConfig {
         let keys = [
             ("client_concurrency", self.client_concurrency.is_some()),
             ("refresh_outage_s", self.refresh_outage_s.is_some()),
+            ("app_tokens", self.app_tokens.is_some()),
             ("api_without_key", self.api_without_key),
             ("paths", !self.paths.is_empty()),
             ("backend_checks_origin", self.backend_checks_origin),
@@ -270,11 +280,13 @@ impl CentrifugeConfig {
         let seconds = |secs: u32| Duration::from_secs(secs.into());
         let namespaces = self.namespaces(&proxies)?;
         Ok(Settings {
+            policy: Policy::Centrifugo {
+                app_tokens: self.app_tokens.unwrap_or_default(),
+            },
             api: self.api()?,
             paths: self.paths()?,
             backend_checks_origin: self.backend_checks_origin,
             api_errors_as_status: self.api_errors_as_status,
-            bare_paths: self.bare_paths,
             anonymous: match self.anonymous {
                 AnonymousConfig::Never => Anonymous::Never,
                 AnonymousConfig::WithToken => Anonymous::WithToken,

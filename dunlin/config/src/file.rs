@@ -11,9 +11,9 @@ use config_core::memory::Limit;
 use gateway::core::connection;
 use proto::app::App;
 use proto::id::AppId;
-use proto::namespace::{ClientHistory, HistoryLimits, Namespace, Presence, Slow, Standby};
+use proto::namespace::{ClientHistory, HistoryLimits, Key, Namespace, Presence, Slow, Standby};
 use schemars::JsonSchema;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
@@ -53,6 +53,9 @@ pub struct File {
     /// Whether a flag or a variable has replaced apps of the file.
     #[schemars(skip)]
     pub are_apps_replaced: bool,
+    /// Whether `--client-events` is set, and no app has got it.
+    #[schemars(skip)]
+    pub are_client_events_ignored: bool,
     /// The memory limit of the process, from which defaults are derived. `None`: it is unknown.
     #[schemars(skip)]
     pub(crate) memory_limit: Option<Limit>,
@@ -68,6 +71,13 @@ pub(crate) struct Sections {
     pub apps: Vec<AppConfig>,
     /// Settings for channels by name. The first entry that matches a channel applies.
     pub namespaces: Vec<NamespaceConfig>,
+}
+
+/// The names of the keys in each entry of `[[namespaces]]`.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct WrittenKeys {
+    namespaces: Vec<BTreeMap<String, IgnoredAny>>,
 }
 
 /// Limits for the clients of a gateway.
@@ -123,7 +133,7 @@ impl LimitsConfig {
     }
 }
 
-/// Settings for the channels that match a pattern.
+/// Settings for the channels that match a pattern. In a cluster, they belong in the nodes' file.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct NamespaceConfig {
@@ -167,14 +177,16 @@ pub(crate) struct NamespaceConfig {
     pub slow: SlowConfig,
     /// What members of a presence channel learn about each other: `list` sends the list of all members and each
     /// change, for up to `users_max` users; `count` sends the number of connections and up to 99 other members, for
-    /// any number of users. Give all gateways the same value.
+    /// any number of users. After a change, the members connect again.
     #[serde(deserialize_with = "written::word", default)]
     pub(crate) presence: PresenceConfig,
     /// What clients may get of the publications from before their subscription: with `all` they may resume, rewind
     /// and read the history; with `none` only backends may read it, and a client that reconnects receives a gap.
-    /// Give all gateways the same value.
     #[serde(deserialize_with = "written::word", default)]
     pub(crate) client_history: ClientHistoryConfig,
+    /// The keys that the entry has, also with their default values.
+    #[serde(skip)]
+    pub(crate) written: Vec<Key>,
 }
 
 /// From when the age of a history counts.
@@ -295,7 +307,7 @@ _ if text.trim_start().starts_with('{') => Exit::Config.because(format!("{shown}
             message,
         })?;
         let mut problems = Vec::from_iter(unknown_key(text, table.get_ref()));
-        let file = Self {
+        let mut file = Self {
             server: read_keys(text, &table, &mut problems),
             clients: read_keys(text, &table, &mut problems),
             acme: read_keys(text, &table, &mut problems),
@@ -307,11 +319,17 @@ _ if text.trim_start().starts_with('{') => Exit::Config.because(format!("{shown}
             memory_limit: None,
             foreign: BTreeMap::new(),
             are_apps_replaced: false,
+            are_client_events_ignored: false,
             sections: read_keys(text, &table, &mut problems),
         };
         // Each group reports its first problem.
         if let Some(first) = problems.into_iter().min_by_key(|problem| problem.line) {
             return Err(first);
+        }
+        let written: WrittenKeys = read_keys(text, &table, &mut Vec::new());
+        for (entry, names) in file.sections.namespaces.iter_mut().zip(written.namespaces) {
+            let keys = Key::ALL.into_iter();
+            entry.written = keys.filter(|key| names.contains_key(key.name())).collect();
         }
         let contradiction = |(needle, message): Contradiction| Problem {
             line: line_of_key(text, table.get_ref(), &message)
@@ -458,10 +476,10 @@ _ if text.trim_start().starts_with('{') => Exit::Config.because(format!("{shown}
                 let message = format!("{at}.key: another app already has this key");
                 return Err((app.key.clone(), message));
             }
-            if app.centrifuge.as_ref().is_some_and(|own| own.bare_paths)
+            if let Some(key) = app.key_for_bare_paths()
                 && std::mem::replace(&mut are_bare_paths_taken, true)
             {
-                let message = format!("{at}.centrifuge.bare_paths: another app already has them");
+                let message = format!("{at}.{key}: another app already has them");
                 return Err(("bare_paths".into(), message));
             }
             app.check()

@@ -74,6 +74,15 @@ impl<C: Config> Flags<C> {
             let apps = file.clients.app.iter().map(AppConfig::from_text);
             file.sections.apps = apps.collect::<Result<Vec<_>, _>>()?.concat();
         }
+        if file.clients.client_events == Some(true) {
+            file.are_client_events_ignored = file.clients.app.is_empty();
+            let of_flag = file
+                .sections
+                .apps
+                .iter_mut()
+                .filter(|_| !file.are_client_events_ignored);
+            of_flag.for_each(|app| app.client_events = true);
+        }
         Ok(file)
     }
 }

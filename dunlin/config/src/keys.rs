@@ -107,6 +107,12 @@ pub(crate) struct ClientKeys {
     )]
     #[serde(skip)]
     pub app: Vec<AppText>,
+    /// Let the clients of the apps of `--app` publish in private and presence channels [default: false].
+    ///
+    /// A token needs the claim `client_events` for that. Other apps have the key `client_events`.
+    #[arg(long, env = "DUNLIN_CLIENT_EVENTS", value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::by(values::boolean))]
+    #[serde(skip)]
+    pub client_events: Option<bool>,
     /// Database with further apps, in a table of Soketi's layout: `postgres://USER:PASSWORD@HOST/NAME` or `mysql://…`.
     ///
     /// The table is read every two seconds. Its apps stay while the database is away.

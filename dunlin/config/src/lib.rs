@@ -76,7 +76,6 @@ mod single;
 mod tests;
 #[expect(clippy::disallowed_methods, reason = "shell: creates random tokens")]
 pub mod tokens;
-mod unused;
 pub mod values;
 pub mod webhook;
 mod written;
@@ -141,6 +140,9 @@ pub struct Clients {
     pub foreign: BTreeMap<String, (Verdict, String)>,
     #[serde(skip)]
     pub are_apps_replaced: bool,
+    /// Whether `--client-events` is set, and no app has got it.
+    #[serde(skip)]
+    pub are_client_events_ignored: bool,
     #[serde(skip)]
     pub mastodon: bool,
     #[serde(skip)]
@@ -366,6 +368,7 @@ impl Clients {
             mastodon: server.mastodon,
             foreign: file.foreign.clone(),
             are_apps_replaced: file.are_apps_replaced,
+            are_client_events_ignored: file.are_client_events_ignored,
             shares,
             limits: file.sections.limits.clone(),
             apps: file.sections.apps.clone(),
@@ -525,12 +528,15 @@ impl Dev {
     pub fn resolve(flags: &Flags<Self>) -> Result<Self, Failure> {
         let mut file = flags.over_file()?;
         if !file.clients.app.is_empty() {
-            for app in &mut file.sections.apps {
-                app.client_events = true;
-            }
+            file.sections
+                .apps
+                .iter_mut()
+                .for_each(AppConfig::open_for_development);
         }
         if file.sections.apps.is_empty() {
-            file.sections.apps.push(Self::app()?);
+            let has_events = file.clients.client_events.unwrap_or_default();
+            file.sections.apps.push(Self::app(has_events)?);
+            file.are_client_events_ignored = false;
         }
         checked(&file, Self::from_file)
     }
@@ -564,11 +570,13 @@ impl Dev {
         (Ipv4Addr::LOCALHOST, CLIENT_PORT).into()
     }
 
-    /// The default app of Soketi and Sockudo.
-    fn app() -> Result<AppConfig, Failure> {
+    /// The default app, with the credentials of that of Soketi and Sockudo. `has_client_events`: whether
+    /// production would have them too.
+    pub fn app(has_client_events: bool) -> Result<AppConfig, Failure> {
         let mut app = AppConfig::new("app-id", "app-key", Secret::new(Self::SECRET))?;
-        app.client_events = true;
-        app.centrifuge = Some(centrifuge::CentrifugeConfig::for_development());
+        app.client_events = has_client_events;
+        app.open_for_development();
+        app.centrifuge = Some(centrifuge::Centrifuge::for_development());
         Ok(app)
     }
 
@@ -633,7 +641,7 @@ impl Gateway {
         })
     }
 
-    /// A gateway uses only the setting for slow clients.
+    /// Those of its own file. Nodes send it theirs.
     pub fn namespaces(&self) -> Namespaces {
         namespaces(&self.namespaces)
     }
@@ -796,5 +804,8 @@ pub fn workers(configured: u8) -> usize {
 }
 
 fn namespaces(rules: &[NamespaceConfig]) -> Namespaces {
+    let written = rules.iter().enumerate();
+    let written = written.flat_map(|(at, rule)| rule.written.iter().map(move |key| (at, *key)));
     Namespaces::new(rules.iter().map(NamespaceConfig::namespace).collect())
+        .with_written(written.collect())
 }

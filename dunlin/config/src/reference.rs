@@ -83,7 +83,7 @@ pub fn page() -> String {
     let mut page = String::from(
         "# Configuration\n\nFlags override environment variables, which override the file, which overrides the defaults. \
          The file is in TOML format; set its path with `--config` or `DUNLIN_CONFIG`. The key `some_key` has the flag `--some-key` and the variable \
-         `DUNLIN_SOME_KEY`. Apps have `--app` and `DUNLIN_APPS`. Limits and namespaces can only be set in the file. \
+         `DUNLIN_SOME_KEY`. Apps have `--app` and `DUNLIN_APPS`, and for these `--client-events` and `DUNLIN_CLIENT_EVENTS`. Limits and namespaces can only be set in the file. \
          `dunlin config`, `dunlin config server`, `dunlin config gateway` and `dunlin config node` print the effective configuration, with masked secrets.\n\n\
          All commands can use the same file: a command checks the keys of other commands, and then ignores them. \
          An unknown key or an invalid value is an error, which names the file, the line, the key and the expected value (exit code 78).\n\n\

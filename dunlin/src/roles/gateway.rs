@@ -110,6 +110,7 @@ pub(crate) async fn start<C: AppsConfig>(
         follower: follower.mailbox.clone(),
         mastodon,
         namespaces,
+        book: gateway.book.clone(),
         port: gateway.address.port(),
         has_tls,
     };

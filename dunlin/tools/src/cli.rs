@@ -26,6 +26,7 @@ pub mod upgrade;
 
 use dunlin_config::app_argument::{AppArgument, AppText};
 use dunlin_config::exit::{Exit, Failure};
+use proto::channel::{Alphabet, ChannelName, InvalidChannelName};
 
 use crate::client::Server;
 use crate::terminal::note;
@@ -123,4 +124,9 @@ impl ServerArguments {
             app: self.app.parse()?,
         })
     }
+}
+
+/// Reads any name that a server takes.
+fn channel_name(text: &str) -> Result<ChannelName, InvalidChannelName> {
+    ChannelName::new(text, Alphabet::Wide)
 }

@@ -16,8 +16,9 @@ use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
-use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use proto::app::Secret;
+use proto::channel::ChannelName;
 use proto::error::ErrorCode;
 use proto::time::UnixTime;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -35,16 +36,11 @@ const ANSWER_BYTES_MAX: usize = 1_024 * 1_024;
 /// Bytes of an answer of an admin address: enough for a map of 65,535 shards.
 const ADMIN_ANSWER_BYTES_MAX: usize = 16 * 1_024 * 1_024;
 
-/// What the id of a user can have, and a path cannot.
-const IN_PATH: &AsciiSet = &CONTROLS
-    .add(b' ')
-    .add(b'"')
-    .add(b'#')
-    .add(b'%')
-    .add(b'<')
-    .add(b'>')
-    .add(b'?')
-    .add(b'`');
+/// A name as one part of a path.
+pub(crate) fn in_path(name: &str) -> impl std::fmt::Display {
+    const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
+    utf8_percent_encode(name, ENCODED)
+}
 
 /// A connection to a server, with or without TLS.
 pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -240,8 +236,8 @@ impl Connection {
         Ok(self.send(request).await?)
     }
 
-    /// Sends a signed request without a body to a path below `/apps/{id}/`, and reads the whole
-    /// response.
+    /// Sends a signed request without a body to an encoded path below `/apps/{id}/`, and reads the
+    /// whole response.
     pub(crate) async fn signed(
         &mut self,
         app: &AppArgument,
@@ -256,10 +252,9 @@ impl Connection {
             query,
         };
         let query = auth::sign_request(&app.key, &app.secret, request, b"", now());
-        // The server also accepts the signature of a path before its encoding.
         let request = Request::builder()
             .method(method)
-            .uri(format!("{}?{query}", utf8_percent_encode(&path, IN_PATH)))
+            .uri(format!("{path}?{query}"))
             .header(HOST, &self.server.authority)
             .body(Full::default())
             .map_err(|error| invalid_path(&error))?;
@@ -291,12 +286,17 @@ impl Connection {
         body: &serde_json::Value,
         idempotency_key: Option<&str>,
     ) -> Result<(StatusCode, String), RequestError> {
+        let is_basic = |name: &str| name.parse::<ChannelName>().is_ok();
+        let query = match body["channel"].as_str().is_none_or(is_basic) {
+            true => String::new(),
+            false => format!("{}={}", auth::ALL_NAMES.0, auth::ALL_NAMES.1),
+        };
         let body = body.to_string();
         let path = format!("/apps/{}/events", app.id);
         let request = auth::Request {
             method: "POST",
             path: &path,
-            query: "",
+            query: &query,
         };
         let query = auth::sign_request(&app.key, &app.secret, request, body.as_bytes(), now());
         let mut request = Request::post(format!("{path}?{query}"))
@@ -345,6 +345,17 @@ impl Connection {
             }
         }
     }
+}
+
+/// The target of a signed GET request.
+pub(crate) fn signed_target(app: &AppArgument, path: &str, query: &str) -> String {
+    let request = auth::Request {
+        method: "GET",
+        path,
+        query,
+    };
+    let query = auth::sign_request(&app.key, &app.secret, request, b"", now());
+    format!("{path}?{query}")
 }
 
 /// Explains a connection error. It is permanent if the server does not speak HTTP.

@@ -77,11 +77,10 @@ pub struct Options {
     #[arg(long, value_name = "N", default_value_t = 2, value_parser = clap::value_parser!(u16).range(0..=1_000))]
     streams: u16,
     /// Centrifuge clients at each gateway, with JSON and Protobuf in turn; each subscribes to all
-    /// channels. The app must serve this protocol.
+    /// channels.
     #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u16).range(0..=1_000))]
     centrifuge: u16,
-    /// Secret with which the Centrifuge clients sign their connection and subscription tokens.
-    /// Without it, they are anonymous.
+    /// For an app from Centrifugo: the secret of its connection and subscription tokens.
     #[arg(long, env = "DUNLIN_CENTRIFUGE_SECRET", hide_env_values = true, value_name = "SECRET", requires = "centrifuge", value_parser = dunlin_config::values::by(|text| Ok::<_, String>(Secret::new(text))))]
     centrifuge_secret: Option<Secret>,
     /// Average time after which a client disconnects and resumes at a random gateway; 0s disables it.

@@ -22,8 +22,9 @@ use proto::channel::{ChannelKey, ChannelName};
 use proto::content::Content;
 use proto::error::ErrorCode;
 use proto::id::ConnectionId;
-use proto::namespace::Namespaces;
+use proto::rules::RuleBook;
 use proto::time::UnixTime;
+use sha2::{Digest, Sha512};
 
 use crate::token::Grant;
 use crate::uplink;
@@ -31,7 +32,9 @@ use crate::uplink::Order;
 pub use actions::{
     Action, Basis, Choices, Manage, Publish, ReadHistory, ReadMembers, SendEvent, Subscribe,
 };
-pub use policy::{check_info, has_members, needs_no_credential, options, subscriptions_max};
+pub use policy::{
+    check_info, has_members, is_listed, needs_no_credential, options, plain_kind, subscriptions_max,
+};
 pub use rule::Rule;
 
 /// A client or a backend, with all that it has proved.
@@ -40,7 +43,7 @@ pub struct Caller<'a> {
     /// Its app.
     pub app: &'a App,
     /// The rules of channels.
-    pub namespaces: &'a Namespaces,
+    pub book: &'a RuleBook,
     /// How it has reached the app.
     pub principal: Principal<'a>,
     /// Its valid token of the app or of an issuer.
@@ -56,11 +59,11 @@ pub struct Caller<'a> {
 pub enum Principal<'a> {
     /// With the secret of the app.
     Backend,
-    /// With the key of the server API. It can name the channels of `[apps.centrifuge]`.
+    /// By the server API of Centrifuge.
     ApiKey,
     /// With the public key. Of `[apps.centrifuge]`, it gets only what anonymous clients get.
     Client,
-    /// By the rules of `[apps.centrifuge]`, as this user. Empty: it is anonymous.
+    /// By the Centrifuge protocol, as this user. Empty: it is anonymous.
     Connected(&'a str),
 }
 
@@ -94,10 +97,10 @@ pub struct Authorization<A> {
 
 impl<'a> Caller<'a> {
     /// A caller without a token and without a subscription.
-    pub fn new(app: &'a App, namespaces: &'a Namespaces, principal: Principal<'a>) -> Self {
+    pub fn new(app: &'a App, book: &'a RuleBook, principal: Principal<'a>) -> Self {
         Self {
             app,
-            namespaces,
+            book,
             principal,
             grant: None,
             proof: Proof::None,
@@ -112,6 +115,14 @@ impl<'a> Caller<'a> {
     pub fn decide<A: Action>(&self, channel: &ChannelName) -> Result<Authorization<A>, Denial> {
         let key = self.app.channel(channel.clone());
         let action = A::allow(self, &key)?;
+        if let Some(leniency) = &self.app.leniency {
+            let mut apps = leniency.production.iter();
+            if let Some(Denial::Refused(rule)) =
+                apps.find_map(|app| A::allow(&Self { app, ..*self }, &key).err())
+            {
+                leniency.note(format_args!("{} {channel}", A::WORDS), rule);
+            }
+        }
         Ok(Authorization { key, action })
     }
 
@@ -164,7 +175,7 @@ impl Authorization<Subscribe> {
 impl Authorization<Publish> {
     /// For the commands of an emulated session, after its secret is verified.
     pub fn of_session(app: &App, secret: &str) -> Option<Self> {
-        let key = app.channel(ChannelName::of_session(secret)?);
+        let key = app.channel(session_channel(secret)?);
         Some(Self {
             key,
             action: Publish(()),
@@ -179,6 +190,19 @@ impl Authorization<Publish> {
             accepted_at,
             idempotency: None,
         }
+    }
+}
+
+/// The secret of a session begins with this since format 3. Its channel then has only a hash of it.
+pub const HASHED_SESSION: &str = "s";
+
+/// The channel by which commands reach the session with this secret.
+pub(crate) fn session_channel(secret: &str) -> Option<ChannelName> {
+    match secret.starts_with(HASHED_SESSION) {
+        true => Some(ChannelName::of_hashed_session(
+            Sha512::digest(secret).into(),
+        )),
+        false => ChannelName::of_session(secret),
     }
 }
 

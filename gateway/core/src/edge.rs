@@ -6,7 +6,8 @@
 //!
 //! | part | state |
 //! |---|---|
-//! | `cluster`, `owners` | format, namespaces and map; the route and fences of each shard |
+//! | `cluster`, `owners` | format and map; the route and fences of each shard |
+//! | `tables` | the namespaces of each node |
 //! | `continuity` | signs that the nodes are not the cluster of that map any more |
 //! | `nodes`, `incoming`, `shared` | the links of each node, their holes, and silence |
 //! | `uplinks`, `presence` | numbered publishes, and the members of this gateway |
@@ -27,6 +28,7 @@ use proto::namespace::Namespaces;
 use proto::payload::PayloadLimit;
 use proto::presence::Member;
 use proto::quota::Quota;
+use proto::rules::RuleBook;
 use proto::shard::{Fence, MapUpdate, ShardId};
 use proto::time::{Timers, Timestamp};
 
@@ -72,6 +74,7 @@ mod probing;
 mod querying;
 mod replies;
 mod shared;
+mod tables;
 mod uplinks;
 
 pub use asking::PATIENCE as ASK_PATIENCE;
@@ -109,7 +112,8 @@ pub struct Edge {
 }
 
 impl Edge {
-    /// An edge that follows no channel. The map must be complete and valid.
+    /// An edge that follows no channel. The map must be complete and valid. `namespaces`: those that
+    /// came with it.
     pub fn new(me: GatewayRef, map: &MapUpdate, namespaces: Namespaces) -> Self {
         let shards = map.sharding.count;
         Self {
@@ -141,6 +145,13 @@ impl Edge {
     #[must_use]
     pub fn with_format(mut self, format: Format) -> Self {
         self.cluster.format = format;
+        self
+    }
+
+    /// Sets the namespaces of the gateway's own file.
+    #[must_use]
+    pub fn with_own_namespaces(mut self, own: Namespaces) -> Self {
+        self.cluster.tables.set_own(own);
         self
     }
 
@@ -316,14 +327,9 @@ impl Edge {
         self.cluster.uuid
     }
 
-    /// The namespaces, as a node last sent them.
-    pub fn namespaces(&self) -> &Namespaces {
-        self.cluster.namespaces()
-    }
-
-    /// The digest of [`Self::namespaces`].
-    pub fn namespaces_digest(&self) -> u64 {
-        self.cluster.namespaces_digest()
+    /// The rules in force. If they are another snapshot after an input, the driver passes them on.
+    pub fn rules(&self) -> &Arc<RuleBook> {
+        self.cluster.tables.book()
     }
 
     /// The size of messages that the bus takes.
@@ -593,7 +599,7 @@ impl Edge {
                 timers: &mut self.timers,
                 effects,
             },
-            namespaces: self.cluster.namespaces(),
+            book: self.cluster.tables.book(),
             channels: &mut self.channels,
             joins: &mut self.joins,
             passes: &mut self.passes,

@@ -1,8 +1,9 @@
 //! What a gap means for an operator.
 
 use proto::channel::ChannelKey;
-use proto::namespace::{Namespaces, Standby};
+use proto::namespace::Standby;
 use proto::position::GapReason;
+use proto::rules::RuleBook;
 
 /// How status counts a gap.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -17,9 +18,9 @@ pub enum GapKind {
 
 impl GapKind {
     /// `namespaces` are those of the nodes. `resumes`: the gap answers the cursor of a client.
-    pub fn of(namespaces: &Namespaces, key: &ChannelKey, reason: GapReason, resumes: bool) -> Self {
+    pub fn of(book: &RuleBook, key: &ChannelKey, reason: GapReason, resumes: bool) -> Self {
         match reason {
-            GapReason::NewEpoch if namespaces.rules(key).standby == Standby::None => Self::Reset,
+            GapReason::NewEpoch if book.rules(key).standby == Standby::None => Self::Reset,
             GapReason::Expired | GapReason::Ahead | GapReason::Forgotten if resumes => Self::Late,
             _ => Self::Loss,
         }

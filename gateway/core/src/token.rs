@@ -149,16 +149,17 @@ pub fn verify_for(
     now: UnixTime,
 ) -> Result<Grant, Error> {
     let jwt = Jwt::parse(token, &app.key)?;
-    if purpose != Purpose::App {
-        if jwt.is_own {
-            return Err(Error::Malformed(
-                "is one of the app, not one for Centrifuge",
-            ));
-        }
-        if let Some(keys) = centrifuge::keys(purpose, app, &jwt)? {
-            return centrifuge::verify(purpose, keys, sets, &jwt, now);
-        }
-    } else if jwt.is_own {
+    if purpose != Purpose::App
+        && let Some(keys) = centrifuge::keys(purpose, app, &jwt)?
+    {
+        let grant = centrifuge::verify(purpose, keys, sets, &jwt, now)?;
+        app.note_leniency(
+            "a token that is signed as for Centrifugo",
+            "sign tokens with the app's secret, with its key as kid; `dunlin token app` makes one",
+        );
+        return Ok(grant);
+    }
+    if jwt.is_own {
         let mut keys = app.secrets().cloned().map(Key::Secret);
         if !keys.any(|key| jwt.is_signed_by(&key)) {
             return Err(Error::WrongSignature);
@@ -171,7 +172,7 @@ pub fn verify_for(
     Grant::of_issuer(issuer, &jwt.claims, now)
 }
 
-/// For what a token is shown. Each has its own keys and claims, so none is valid for another.
+/// For what a token is shown. With `[apps.centrifuge]`, each has its own keys and claims.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
     /// Pusher clients, event streams and the HTTP API.

@@ -72,6 +72,7 @@ mod receiving;
 mod reports;
 mod resuming;
 mod rewinding;
+mod rules;
 mod tallies;
 mod timers;
 mod users;
@@ -120,7 +121,7 @@ impl<S: io::Write> Worker<S> {
     pub fn new(id: WorkerId, config: Config, now: Timestamp) -> Self {
         Self {
             id,
-            channels: Channels::new(config.namespaces.clone()),
+            channels: Channels::new(Arc::clone(&config.book)),
             clients: Clients::new(id, config, now),
             presence: Presence::default(),
             watchlists: Watchlists::default(),
@@ -255,6 +256,7 @@ impl<S: io::Write> Worker<S> {
                     clients.notify(hub, client, Notice::Announcement(&announcement));
                 }
             }
+            Input::Rules(book) => rules::replace(clients, &mut self.channels, book),
             Input::Move(most, order) => self.moving.move_clients(clients, hub, most, &order),
         }
         self.settle(effects);

@@ -6,6 +6,7 @@ use proto::codec;
 use proto::format::Format;
 use proto::id::{GatewayRef, NodeId};
 use proto::message::{Message, Request, Requests};
+use proto::rules::RuleBook;
 use proto::subject::{Address, ClusterName, Subject};
 use proto_bus::{BusHandle, Switcher};
 use tokio::sync::watch;
@@ -19,6 +20,7 @@ pub(super) struct Output {
     pub(super) switcher: Switcher,
     pub(super) metrics: Arc<Metrics>,
     pub(super) format: watch::Sender<Format>,
+    pub(super) book: watch::Sender<Arc<RuleBook>>,
 }
 
 impl Output {
@@ -26,6 +28,12 @@ impl Output {
         if *self.format.borrow() != format {
             self.format.send_replace(format);
         }
+    }
+
+    /// Shows new rules to routes, metrics and operators.
+    pub(super) fn set_book(&self, book: &Arc<RuleBook>) {
+        self.metrics.subscriptions.set_book(book);
+        self.book.send_replace(Arc::clone(book));
     }
 
     pub(super) fn request(

@@ -66,7 +66,6 @@ impl Mesh {
         let order = Arc::new(MoveOrder {
             settings,
             connected_before: moves.connected_before,
-            namespaces: self.edge.namespaces().clone(),
             connections_of_apps: self.admission.connections_of_apps(),
         });
         let mut counts = vec![0; workers.len()];

@@ -8,6 +8,7 @@ use proto::codec;
 use proto::format::Format;
 use proto::inspection::Answer;
 use proto::message::Message;
+use proto::rules::RuleBook;
 use proto::split::Split;
 use proto::subject::{Address, Subject};
 use proto::time::Timestamp;
@@ -74,6 +75,7 @@ impl Seeker {
                 bus,
                 metrics,
                 format: watch::Sender::default(),
+                book: watch::Sender::new(Arc::new(config.namespaces.clone().into())),
             },
             config,
             inboxes,
@@ -88,6 +90,11 @@ impl Seeker {
     /// The format in which the gateway writes.
     pub(crate) fn format(&self) -> watch::Receiver<Format> {
         self.output.format.subscribe()
+    }
+
+    /// The rules of channels. They have those of a node when the gateway serves.
+    pub(crate) fn book(&self) -> watch::Receiver<Arc<RuleBook>> {
+        self.output.book.subscribe()
     }
 
     /// Waits for the map. `None`: the gateway was stopped before.
@@ -185,13 +192,16 @@ impl Seeker {
         let window_bytes = config.limits.shares.window_bytes;
         let edge = Edge::new(me, &map, namespaces)
             .with_window_bytes(window_bytes)
-            .with_format(*self.output.format.borrow());
+            .with_format(*self.output.format.borrow())
+            .with_own_namespaces(config.namespaces.clone());
+        self.output.set_book(edge.rules());
         Mesh {
             config: Arc::new(config),
             admission: self.admission,
             output: self.output,
             inboxes: self.inboxes,
             handle: self.handle.with_shards(edge.shards()),
+            book: Arc::clone(edge.rules()),
             edge,
             callers: Callers::default(),
             frontends: Frontends::default(),

@@ -1,13 +1,13 @@
 //! Metrics of subscriptions, of their resumption, and of gaps.
 
 use std::sync::atomic::AtomicUsize;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use gateway_core::gaps::GapKind;
 use prometheus::{IntCounter, IntCounterVec, IntGauge};
 use proto::channel::ChannelKey;
-use proto::namespace::Namespaces;
 use proto::position::GapReason;
+use proto::rules::RuleBook;
 
 use super::{LiveGaps, Registrar};
 
@@ -27,8 +27,7 @@ pub(crate) struct SubscriptionMetrics {
     recoveries_recovered: IntCounter,
     recoveries_not_needed: IntCounter,
     live_gaps: Mutex<LiveGaps>,
-    /// With their digest.
-    namespaces: Mutex<(u64, Namespaces)>,
+    book: Mutex<Arc<RuleBook>>,
 }
 
 impl SubscriptionMetrics {
@@ -68,7 +67,7 @@ impl SubscriptionMetrics {
             recoveries_recovered: recoveries.with_label_values(&["recovered"]),
             recoveries_not_needed: recoveries.with_label_values(&["not_needed"]),
             live_gaps: Mutex::default(),
-            namespaces: Mutex::default(),
+            book: Mutex::default(),
         };
         for reason in GapReason::ALL {
             metrics.gaps_announced.with_label_values(&[reason.as_str()]);
@@ -103,15 +102,9 @@ impl SubscriptionMetrics {
         }
     }
 
-    /// Sets the namespaces of the nodes, which decide how gaps count.
-    pub(crate) fn set_namespaces(&self, digest: u64, namespaces: &Namespaces) {
-        let mut known = self
-            .namespaces
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        if known.0 != digest {
-            *known = (digest, namespaces.clone());
-        }
+    /// Sets the rules, which decide how gaps count.
+    pub(crate) fn set_book(&self, book: &Arc<RuleBook>) {
+        *self.book.lock().unwrap_or_else(PoisonError::into_inner) = Arc::clone(book);
     }
 
     /// Counts a gap for all subscribers of a channel.
@@ -129,12 +122,9 @@ impl SubscriptionMetrics {
         self.gaps_announced
             .with_label_values(&[reason.as_str()])
             .inc();
-        let known = self
-            .namespaces
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let known = self.book.lock().unwrap_or_else(PoisonError::into_inner);
         let mut gaps = self.live_gaps();
-        match GapKind::of(&known.1, key, reason, resumes) {
+        match GapKind::of(&known, key, reason, resumes) {
             GapKind::Late => return gaps.late += 1,
             GapKind::Reset => gaps.reset += 1,
             GapKind::Loss => gaps.expired += 1,

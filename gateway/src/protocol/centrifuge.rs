@@ -24,6 +24,7 @@ use messages::Reply;
 use proto::app::App;
 use proto::app::centrifuge::Settings;
 use proto::error::ErrorCode;
+use proto::format::Format;
 use proto::outcome::Operation;
 use proto::time::UnixTime;
 
@@ -34,7 +35,7 @@ use crate::core::access::PublishQuestion;
 use crate::core::admission::emulation::EmulationRates;
 use crate::core::work::Party;
 use crate::metrics::{PublishCount, Source};
-use crate::problem::Problem;
+use crate::problem::{Problem, shown_path};
 use crate::server::counted;
 
 #[derive(Default)]
@@ -91,6 +92,10 @@ impl Frontend for CentrifugeFrontend {
                         any(api::route).with_state(Arc::clone(shell)),
                     )
             });
+        let of_api = || any(api::route).with_state(Arc::clone(shell));
+        let routes = routes
+            .route("/apps/{id}/api", of_api())
+            .route("/apps/{id}/api/{method}", of_api());
         counted(routes, context)
     }
 
@@ -228,40 +233,71 @@ impl Shell {
 #[derive(serde::Deserialize)]
 struct Route {
     key: Option<String>,
+    id: Option<String>,
     transport: Option<String>,
     method: Option<String>,
 }
 
-/// The app that a request is for, also if it lacks this protocol. `key`: the one in its path.
-fn named_app(context: &Context, key: Option<&str>) -> Option<Arc<App>> {
+/// How a path names its app.
+#[derive(Clone, Copy)]
+enum AppPath<'a> {
+    Bare,
+    /// `/app/KEY`.
+    Key(&'a str),
+    /// `/apps/ID`.
+    Id(&'a str),
+}
+
+impl Route {
+    fn app_path(&self) -> AppPath<'_> {
+        let by_id = self.id.as_deref().map(AppPath::Id);
+        let by_key = self.key.as_deref().map(AppPath::Key);
+        by_id.or(by_key).unwrap_or(AppPath::Bare)
+    }
+}
+
+/// The app that a request is for, also if it lacks this protocol.
+fn named_app(context: &Context, path: AppPath<'_>) -> Option<Arc<App>> {
     let apps = context.apps();
-    key.map_or_else(|| apps.of_bare_paths(), |key| apps.by_key(key))
-        .cloned()
+    let app = match path {
+        AppPath::Bare => apps.of_bare_paths(),
+        AppPath::Key(key) => apps.by_key(key),
+        AppPath::Id(id) => apps.by_id(id),
+    };
+    app.cloned()
 }
 
 /// The app of a request, and its settings for this protocol.
 fn app_of(
     context: &Context,
-    key: Option<&str>,
+    path: AppPath<'_>,
     request: &Parts,
 ) -> Result<(Arc<App>, Arc<Settings>), Problem> {
-    let app = named_app(context, key).ok_or_else(|| match key {
-        Some(_) => Problem::new(ErrorCode::UnknownApp, "no app has this key"),
-        None => Problem::unknown_route(request.uri.path()),
+    let app = named_app(context, path).ok_or_else(|| match path {
+        AppPath::Key(_) => Problem::new(ErrorCode::UnknownApp, "no app has this key"),
+        AppPath::Id(_) => Problem::new(ErrorCode::UnknownApp, "no app has this id"),
+        AppPath::Bare => paths::without_app(request),
     })?;
-    let is_off = || {
-        Problem::new(
-            ErrorCode::UnknownRoute,
-            "this app has no [apps.centrifuge] in its configuration",
-        )
-    };
+    let is_off = || Problem::not_served(Some(&app), "this app has centrifuge = false");
     let settings = app.centrifuge.clone().ok_or_else(is_off)?;
+    if matches!(path, AppPath::Bare) && !app.bare_paths {
+        app.note_leniency(
+            format_args!("the path {}", shown_path(request.uri.path())),
+            paths::WITH_APP,
+        );
+    }
     Ok((app, settings))
 }
 
-/// The protocol needs the names and the messages of format 2. SDKs try again after this error.
-fn check_format(context: &Context) -> Result<(), Problem> {
-    match context.format.borrow().is_one() {
+/// The protocol needs the names and the messages of format 2, and an app without `[apps.centrifuge]`
+/// needs format 3. SDKs try again after this error.
+fn check_format(context: &Context, settings: &Settings) -> Result<(), Problem> {
+    let needed = if settings.is_plain() {
+        Format::Three
+    } else {
+        Format::Two
+    };
+    match *context.format.borrow() < needed {
         true => Err(Problem::of_owner(ErrorCode::UpgradePending)),
         false => Ok(()),
     }

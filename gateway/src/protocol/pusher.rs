@@ -17,6 +17,7 @@ use axum::routing::any;
 pub use gateway_core::protocol::pusher::*;
 use hyper::body::Body as _;
 
+pub(super) use self::api::access::signed;
 use super::{Close, CloseReason, DirectAnswer, Frontend};
 use crate::connect::{Attempt, websocket};
 use crate::context::{Context, Slot};
@@ -121,12 +122,17 @@ pub(super) async fn unknown_path(State(context): State<Context>, request: Reques
     refused(problem, !request.body().is_end_stream())
 }
 
-/// Refuses a WebSocket at a path that has none. The client gets a close code, because after an
-/// HTTP status it would try again forever.
+/// Refuses a WebSocket at a path that has none.
 async fn refuse_path(context: &Context, request: Request) -> Response {
     let path = shown_path(request.uri().path());
-    let message = format!("there is no WebSocket at {path}; use /app/{{key}}");
-    let close = Close::new(CloseReason::UnknownPath, message);
-    let attempt = Attempt::new(context.clone(), request, Transport::WebSocket);
+    let why = format!("there is no WebSocket at {path}; use /app/{{key}}");
+    refuse_websocket(context.clone(), request, &why).await
+}
+
+/// Refuses a WebSocket for its path. The client gets a close code, because after an
+/// HTTP status it would try again forever.
+pub(super) async fn refuse_websocket(context: Context, request: Request, why: &str) -> Response {
+    let close = Close::new(CloseReason::UnknownPath, why);
+    let attempt = Attempt::new(context, request, Transport::WebSocket);
     websocket::refuse(attempt, session(), None, close).await
 }

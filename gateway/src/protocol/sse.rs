@@ -12,20 +12,21 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::any;
 pub use gateway_core::protocol::sse::*;
 use proto::app::App;
-use proto::channel::{ChannelKind, ChannelName};
+use proto::channel::{Alphabet, ChannelKind, ChannelName};
 use proto::error::ErrorCode;
 use proto::position::Position;
 
-use super::Frontend;
+use super::pusher::auth::ALL_NAMES;
+use super::{Frontend, pusher};
 use crate::admission::Denial;
 use crate::connect::{Attempt, RefusalCause, event_source};
 use crate::context::Context;
-use crate::core::access::{Authorization, Caller, Principal, Subscribe};
+use crate::core::access::{Authorization, Caller, Principal, Proof, Subscribe};
 use crate::core::token::Grant;
 use crate::core::worker::Transport;
 use crate::cors::{allow_origin, preflight};
 use crate::problem::Problem;
-use crate::request::{bearer, origin};
+use crate::request::{bearer, origin, parameter};
 use crate::server::counted;
 use crate::worker::Client;
 use parameters::{Stream, stream_parameters};
@@ -73,13 +74,20 @@ async fn open(attempt: &Attempt, app: Option<&Arc<App>>) -> Result<Response, Pro
     let app = app.ok_or_else(|| Problem::new(ErrorCode::UnknownApp, "no app has this key"))?;
     attempt.check_app(app)?;
     let request = &attempt.request;
-    let stream = stream_parameters(&request.uri, &request.headers, &app.bounds)
+    // Only by a signed request, the tools of a backend read the names that Centrifuge has.
+    let is_signed = parameter(&request.uri, ALL_NAMES.0).is_some_and(|it| it == ALL_NAMES.1)
+        && parameter(&request.uri, "auth_signature").is_some();
+    let alphabet = match is_signed {
+        true => pusher::signed(&attempt.context, app, request, None)?.alphabet,
+        false => Alphabet::Basic,
+    };
+    let stream = stream_parameters(&request.uri, &request.headers, (&app.bounds, alphabet))
         .map_err(|(code, message)| Problem::new(code, message))?;
     let grant = match bearer(&request.headers).or(stream.token.as_deref()) {
         Some(token) => Some(attempt.context.verify_token(app, token).await?),
         None => None,
     };
-    let channels = authorize(attempt, app, grant.as_ref(), &stream)?;
+    let channels = authorize(attempt, app, (grant.as_ref(), is_signed), &stream)?;
     let mut head = axum::http::Response::new(());
     head.headers_mut().extend(STREAM_HEAD);
     allow_origin(head.headers_mut(), app, origin(&request.headers));
@@ -128,15 +136,21 @@ fn refuse(attempt: &Attempt, app: Option<&App>, problem: Problem) -> Response {
 fn authorize(
     attempt: &Attempt,
     app: &App,
-    grant: Option<&Grant>,
+    (grant, is_signed): (Option<&Grant>, bool),
     stream: &Stream,
 ) -> Result<Vec<Authorization<Subscribe>>, Problem> {
     if let Some(user) = grant.and_then(|grant| grant.user.as_ref()) {
         attempt.applicant.user.get_or_init(|| Arc::clone(&user.id));
     }
+    let book = attempt.context.book();
     let caller = Caller {
         grant,
-        ..attempt.context.caller(app, Principal::Client)
+        proof: if is_signed {
+            Proof::Approval
+        } else {
+            Proof::None
+        },
+        ..Caller::new(app, &book, Principal::Client)
     };
     let authorize = |(channel, cursor): (&ChannelName, &Option<Position>)| {
         let refuse = |code, why: &dyn std::fmt::Display| {
@@ -146,7 +160,7 @@ fn authorize(
                 .get_or_init(|| channel.clone().into());
             Problem::new(code, format!("{channel}: {why}"))
         };
-        if channel.kind() == ChannelKind::Presence {
+        if channel.kind() == ChannelKind::Presence && !is_signed {
             return Err(refuse(
                 ErrorCode::ForbiddenChannel,
                 &"presence channels need a WebSocket connection",

@@ -6,7 +6,8 @@ use std::time::Instant;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{MatchedPath, Request, State};
-use axum::http::{Method, StatusCode, Uri};
+use axum::http::request::Parts;
+use axum::http::{Method, StatusCode};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use hyper::body::Incoming;
@@ -18,6 +19,7 @@ use crate::context::{Context, Slot};
 use crate::metrics::Metrics;
 use crate::problem::Problem;
 use crate::protocol::Frontends;
+use crate::request::is_keyed_post;
 
 /// The status in the metrics if a caller has left before the response, as in nginx.
 const CALLER_LEFT: u16 = 499;
@@ -55,12 +57,12 @@ impl Routes {
     }
 
     /// Gives a request the usual path of its route, and refuses one that belongs to the other address.
-    fn resolve_path(&self, uri: &mut Uri) -> Result<(), Problem> {
+    fn resolve_path(&self, head: &mut Parts) -> Result<(), Problem> {
         let mut is_of_api = false;
         for frontend in self.frontends.iter() {
-            is_of_api |= frontend.resolve_path(&self.context, uri)?;
+            is_of_api |= frontend.resolve_path(&self.context, &mut head.uri)?;
         }
-        let path = uri.path();
+        let path = head.uri.path();
         let is_at_both = || path.starts_with("/apps/") || ["/health", "/ready"].contains(&path);
         let message = match (self.context.config.api_listen, self.is_for_backends) {
             (Some(_), true) if !is_of_api && !is_at_both() => {
@@ -69,13 +71,16 @@ impl Routes {
             (Some(_), false) if is_of_api => "the server API is at the address `api_listen`",
             _ => return Ok(()),
         };
-        Err(Problem::new(ErrorCode::UnknownRoute, message))
+        Err(match is_keyed_post(head) {
+            true => Problem::not_served(None, message),
+            false => Problem::new(ErrorCode::UnknownRoute, message),
+        })
     }
 
     pub(super) async fn answer(&self, request: Request<Incoming>, slot: Slot) -> Response {
         let (mut head, body) = request.into_parts();
         let mut body = Body::new(body);
-        if let Err(problem) = self.resolve_path(&mut head.uri) {
+        if let Err(problem) = self.resolve_path(&mut head) {
             TimedRequest::new(&self.context.metrics, "unknown", &head.method).status =
                 Some(StatusCode::NOT_FOUND);
             return problem.closing().into_response();

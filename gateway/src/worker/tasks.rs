@@ -85,6 +85,7 @@ impl Worker {
             frontends,
             histories,
             tokens,
+            book,
         } = environment;
         let workers = config.workers.clamp(1, WORKERS_MAX);
         let of_core = worker::Config {
@@ -94,7 +95,7 @@ impl Worker {
             outbox_bytes_max: config.outbox.bytes_max,
             outbox_age_max: config.outbox.age_max,
             budget_bytes: config.outbox.total_bytes_max / workers,
-            namespaces: config.namespaces.clone(),
+            book,
         };
         Self {
             state: Mutex::new(State {

@@ -6,6 +6,7 @@
 //! | when | what happens |
 //! |---|---|
 //! | all bytes exceed the budget | the largest histories are cut to one level, until 90% are left |
+//! | commands of emulated sessions are a sixteenth | those of the largest app are refused, and of each app with half as many |
 //! | pinned bytes are 60% | the clients of the largest app can create nothing, nor those of each app with half as many |
 //! | pinned bytes are 80% | these apps are refused, with their backends |
 //! | pinned bytes are 100% | also each app with a tenth as many |
@@ -44,6 +45,9 @@ const REPORT_EVERY: Duration = Duration::from_secs(1);
 /// A task reports at once when its shards have grown by the budget divided by this.
 const STEPS: usize = 64;
 
+/// The commands of emulated sessions may use the budget divided by this.
+const COMMANDS_SHARE: usize = 16;
+
 /// The apps whose publishes, new channels and new members a node refuses.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -80,6 +84,8 @@ pub struct Refusals {
     pub own: Refused,
     /// For what clients create at this node: channels, members and messages.
     pub of_clients: Refused,
+    /// For the allowance of commands at this node.
+    pub of_commands: Refused,
     /// For the memory of other nodes, in the shards that have them as a standby.
     pub by_standby: BTreeMap<NodeRef, Refused>,
 }
@@ -91,6 +97,8 @@ pub struct Pressure {
     pub refused: Refused,
     /// The apps whose clients the node refuses. Their backends keep the rest of the budget.
     pub of_clients: Refused,
+    /// The apps whose emulated commands the node refuses.
+    pub of_commands: Refused,
     /// What this task evicts.
     pub eviction: Eviction,
 }
@@ -154,6 +162,7 @@ impl Budget {
         Pressure {
             refused: self.refused.clone(),
             of_clients: self.of_clients.clone(),
+            of_commands: self.largest_senders(),
             eviction: self.level.map(eviction).unwrap_or_default(),
         }
     }
@@ -176,6 +185,20 @@ impl Budget {
     /// Whether all tasks should report, to learn what they have to evict.
     pub fn is_evicting(&self) -> bool {
         self.level.is_some()
+    }
+
+    /// The apps whose commands have used up the allowance.
+    fn largest_senders(&self) -> Refused {
+        let accounts = || self.sum.accounts();
+        let sizes = || accounts().map(|(_, account)| account.get(Kind::Commands));
+        if sizes().sum::<usize>() < self.limit / COMMANDS_SHARE {
+            return Refused::None;
+        }
+        let least = sizes().max().unwrap_or(0).div_ceil(2);
+        let large = accounts().filter(|(_, account)| account.get(Kind::Commands) >= least.max(1));
+        Refused::Apps(Arc::new(
+            large.filter_map(|(app, _)| app.cloned()).collect(),
+        ))
     }
 
     /// `tenths`: the part of the limit from which any app is refused.

@@ -3,7 +3,7 @@
 #![expect(missing_docs, reason = "the fields are keys of the configuration")]
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use serde_json::Value;
@@ -18,6 +18,7 @@ pub const ANY_NAMESPACE: &str = "*";
 /// What the log, the import and a refused page say about [`Settings::needs_listed_origins`].
 pub const ORIGINS_NOT_LISTED: &str = "pages that send Cookie or Authorization get 403, because a proxy gets these headers and allowed_origins has *; list the origins, or set backend_checks_origin if the backend checks Origin";
 pub const API_IS_OPEN: &str = "THE SERVER API NEEDS NO KEY (api_without_key): everybody who reaches it can publish, read and disconnect; set api_key, or an api_listen that only backends reach";
+pub const TABLE_REMOVED: &str = "without [apps.centrifuge], every client with the key can read all channels whose names have only letters, digits and _ - = @ , . ; and no prefix private- or presence-, with their history";
 
 /// Headers that describe the request to a proxy, and cannot be copied from another.
 pub const OWN_HEADERS: [&str; 5] = [
@@ -44,9 +45,9 @@ pub const API_PATH: &str = "/api";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
+    pub policy: Policy,
     pub api: Api,
     pub api_errors_as_status: bool,
-    pub bare_paths: bool,
     /// Each of the [`PATHS`] that is served at another path, with that path.
     pub paths: Vec<(&'static str, String)>,
     pub backend_checks_origin: bool,
@@ -76,7 +77,19 @@ pub struct Settings {
     pub namespaces: BTreeMap<String, Options>,
 }
 
-/// Who may use the server API.
+/// Which rules decide about access.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Policy {
+    /// Those of the other protocols, with the tokens and the secret of the app. Since format 3.
+    Plain,
+    /// Those of `[apps.centrifuge]`.
+    Centrifugo {
+        /// Whether the tokens and the secret of the app are valid too.
+        app_tokens: bool,
+    },
+}
+
+/// Who may use the server API with a key of its own.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Api {
     Off,
@@ -178,6 +191,53 @@ impl Right {
 }
 
 impl Settings {
+    /// The settings of all apps without `[apps.centrifuge]`.
+    pub fn plain() -> Arc<Self> {
+        static PLAIN: LazyLock<Arc<Settings>> = LazyLock::new(|| {
+            let options = Options {
+                force_recovery: true,
+                ..Options::default()
+            };
+            Arc::new(Settings {
+                policy: Policy::Plain,
+                api: Api::Off,
+                api_errors_as_status: false,
+                paths: Vec::new(),
+                backend_checks_origin: false,
+                anonymous: Anonymous::Always,
+                ping_interval: Duration::from_secs(25),
+                pong_timeout: Duration::from_secs(8),
+                connect_timeout: Duration::from_secs(10),
+                expiry_grace: Duration::from_secs(25),
+                channels_max: None,
+                client_concurrency: None,
+                refresh_outage: Duration::ZERO,
+                history_limit: 300,
+                namespace_boundary: ':',
+                personal_prefix: None,
+                tokens: TokenKeys::default(),
+                subscription_tokens: TokenKeys::default(),
+                connect_proxy: None,
+                refresh_proxy: None,
+                rpc_proxies: BTreeMap::new(),
+                kept_headers: Vec::new(),
+                emulated_headers: Vec::new(),
+                namespaces: [(ANY_NAMESPACE.into(), options)].into(),
+            })
+        });
+        Arc::clone(&PLAIN)
+    }
+
+    /// Whether the rules are those of the other protocols.
+    pub fn is_plain(&self) -> bool {
+        self.policy == Policy::Plain
+    }
+
+    /// Whether clients may show tokens of the app, and backends its secret.
+    pub fn accepts_app_credentials(&self) -> bool {
+        self.policy != Policy::Centrifugo { app_tokens: false }
+    }
+
     /// Whether pages with credentials are refused, if the app allows any origin: a proxy would take
     /// the request of a foreign page for that of the user.
     pub fn needs_listed_origins(&self) -> bool {

@@ -552,6 +552,29 @@ fn golden_map() {
 }
 
 #[test]
+fn golden_namespaces_of_format_3() {
+    let mut namespaces = Namespaces::new(vec![Namespace {
+        slow: crate::namespace::Slow::Gap,
+        presence: crate::namespace::Presence::Count,
+        client_history: crate::namespace::ClientHistory::None,
+        is_durable: true,
+        pattern: "a*".into(),
+        app: None,
+        history: HistoryLimits::default(),
+        standby: Standby::Prefer,
+    }]);
+    namespaces.set_format(Format::Three);
+    let bytes = rmp_serde::to_vec(&namespaces).unwrap();
+    let limits = "93cd010092cd012c00ce00040000";
+    let further = "92c2911e";
+    assert_eq!(
+        hex::encode(&bytes),
+        format!("939193a2612ac0{limits}{limits}{further}")
+    );
+    assert_eq!(rmp_serde::from_slice(&bytes).ok(), Some(namespaces));
+}
+
+#[test]
 fn golden_restatement() {
     check(
         &replies(Reply::Restate {

@@ -16,7 +16,7 @@ pub struct NodeBeat {
     pub cluster: ClusterUuid,
     /// The version of its map.
     pub map_version: u64,
-    /// [`Namespaces::digest`](crate::namespace::Namespaces::digest) of its configuration.
+    /// The [digest](crate::namespace::Digests::of) of its namespaces in the format of its cluster.
     pub namespaces: u64,
     /// The format of its cluster. On the wire, this is the version byte of the message.
     #[serde(skip)]
@@ -33,7 +33,7 @@ pub struct GatewayBeat {
     pub cluster: ClusterUuid,
     /// The version of its map.
     pub map_version: u64,
-    /// [`Namespaces::digest`](crate::namespace::Namespaces::digest) of the namespaces that it received.
+    /// The digest of namespaces that it has received from a node.
     pub namespaces: u64,
     /// Number of connected clients.
     pub connections: u32,

@@ -85,7 +85,7 @@ path: (list VALUE FOUND). Prints nothing.
 {{- define "dunlin.gateway.centrifugePaths" -}}
 {{- $paths := list }}
 {{- range .Values.apps }}
-{{- if kindIs "map" .centrifuge }}{{ $paths = list "/connection" "/emulation" }}{{ end }}
+{{- if or (kindIs "map" .centrifuge) .bare_paths }}{{ $paths = list "/connection" "/emulation" }}{{ end }}
 {{- end }}
 {{- kindIs "slice" .Values.gateway.centrifugePaths | ternary .Values.gateway.centrifugePaths $paths | toJson }}
 {{- end }}
@@ -95,7 +95,7 @@ path: (list VALUE FOUND). Prints nothing.
 {{- $urls := list }}
 {{- range .Values.apps }}
 {{- range .issuers }}{{ $urls = append $urls .jwks_url }}{{ end }}
-{{- with .centrifuge }}
+{{- with kindIs "map" .centrifuge | ternary .centrifuge dict }}
 {{- $urls = concat $urls (list (.tokens).jwks_url (.subscription_tokens).jwks_url) }}
 {{- range .proxies }}{{ $urls = append $urls .url }}{{ end }}
 {{- end }}

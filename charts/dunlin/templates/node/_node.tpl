@@ -1,8 +1,8 @@
 {{- define "dunlin.node.config" -}}
 {{- $sums := ternary (dict "metrics_sum_shards" true) dict (eq (toString .Values.metrics.sumShards) "true") -}}
-{{- /* Only gateways use `client_history`, so a change of it restarts no node. */ -}}
+{{- /* A change of `client_history` restarts no node, if the gateways get it from the chart. */ -}}
 {{- $namespaces := deepCopy (dict "namespaces" .Values.namespaces) -}}
-{{- range $namespaces.namespaces }}{{ $_ := unset . "client_history" }}{{ end -}}
+{{- if not .Values.gateway.existingSecret }}{{ range $namespaces.namespaces }}{{ $_ := unset . "client_history" }}{{ end }}{{ end -}}
 {{- mergeOverwrite (deepCopy .Values.node.config) $namespaces $sums | include "dunlin.toml" | trim -}}
 {{- end }}
 

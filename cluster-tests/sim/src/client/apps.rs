@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use proto::app::centrifuge::{Anonymous, Options, Right, Settings, TokenKeys};
+use proto::app::centrifuge::{Anonymous, Options, Policy, Right, Settings, TokenKeys};
 use proto::app::issuer::Key;
 use proto::app::{App, Secret};
 
@@ -43,7 +43,7 @@ pub fn protected_app(counts: bool) -> App {
         paths: Vec::new(),
         backend_checks_origin: false,
         api_errors_as_status: false,
-        bare_paths: false,
+        policy: Policy::Centrifugo { app_tokens: false },
         anonymous: Anonymous::Never,
         ping_interval: Duration::from_secs(5),
         pong_timeout: Duration::from_secs(3),

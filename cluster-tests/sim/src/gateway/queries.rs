@@ -17,8 +17,8 @@ use gateway_core::workers::WorkerId;
 use proto::channel::ChannelKey;
 use proto::error::ErrorCode;
 use proto::message::{HistoryPage, QueryAnswer, QueryKind, Read, ReadFrom};
-use proto::namespace::Namespaces;
 use proto::position::{Offset, Position};
+use proto::rules::RuleBook;
 use proto::time::{Timestamp, UnixTime};
 
 use crate::mistakes::Mistake;
@@ -76,7 +76,7 @@ impl Queries {
         &mut self,
         now: Timestamp,
         (ticket, result): (Ticket, Result<QueryAnswer, ErrorCode>),
-        namespaces: &Namespaces,
+        book: &RuleBook,
         mistake: Option<Mistake>,
         facts: &mut Vec<Fact>,
     ) {
@@ -101,7 +101,7 @@ impl Queries {
             (Query::Rewind(worker, rewinder), Ok(QueryAnswer::History(page))) => {
                 record(&rewinder.read, &page, requested_at, facts);
                 let key = &rewinder.read.key;
-                let page = Arc::new(Rewound::new(&rewinder.read, &page, &namespaces.rules(key)));
+                let page = Arc::new(Rewound::new(&rewinder.read, &page, &book.rules(key)));
                 self.answers
                     .push((now, worker, Input::Rewound(rewinder, Ok(page))));
             }

@@ -16,8 +16,8 @@ use proto::error::ErrorCode;
 use proto::id::{GatewayRef, Incarnation, NodeId};
 use proto::link::Receiver;
 use proto::message::{Batch, CommandKind, QueryAnswer};
-use proto::namespace::Namespaces;
 use proto::position::Position;
+use proto::rules::RuleBook;
 use proto::time::Timestamp;
 
 use super::database::Database;
@@ -40,7 +40,8 @@ pub(super) struct Serving {
     mistake: Option<Mistake>,
     database: Database,
     filter: Filter,
-    namespaces: Arc<Namespaces>,
+    /// The rules that the workers have.
+    book: Arc<RuleBook>,
     /// The unanswered requests that require a standby.
     requiring: HashSet<Ticket>,
     pub(super) me: GatewayRef,
@@ -76,8 +77,11 @@ impl Serving {
         setup: &Setup,
     ) -> Self {
         let mistake = setup.mistake;
+        let book = match mistake {
+            Some(Mistake::NodesTablesIgnored) => Arc::new((*setup.namespaces).clone().into()),
+            _ => Arc::clone(edge.rules()),
+        };
         Self {
-            namespaces: Arc::clone(&setup.namespaces),
             first_incarnation: me.incarnation,
             rebirths: 0,
             recorder: Recorder::default(),
@@ -88,8 +92,9 @@ impl Serving {
             filter: Filter::default(),
             edge,
             workers: (0..WORKERS as u8)
-                .map(|number| Worker::new(number, me.clone(), now, setup))
+                .map(|number| Worker::new(number, me.clone(), now, setup, &book))
                 .collect(),
+            book,
             me,
             number,
             queries: Queries::default(),
@@ -162,6 +167,19 @@ impl Serving {
         }
     }
 
+    /// Gives the workers the rules of the edge, if those have changed.
+    pub(super) fn pass_rules(&mut self, out: &mut Outgoing) {
+        if !Arc::ptr_eq(&self.book, self.edge.rules())
+            && self.mistake != Some(Mistake::NodesTablesIgnored)
+        {
+            self.book = Arc::clone(self.edge.rules());
+            for worker in &mut self.workers {
+                worker.set_rules(&self.book);
+                out.woken.insert(worker.id);
+            }
+        }
+    }
+
     /// The edge answers a query.
     pub(super) fn queried(
         &mut self,
@@ -173,7 +191,7 @@ impl Serving {
         self.queries.receive(
             now,
             (ticket, result),
-            &self.namespaces,
+            &self.book,
             self.mistake,
             &mut out.facts,
         );
@@ -250,7 +268,7 @@ impl Serving {
                 .extend(is_ahead.then_some(Fact::Reached(Case::RetainedAhead)));
             let is_fed = key.app == proto::mastodon::app();
             self.vitals
-                .count_gap(GapKind::of(self.edge.namespaces(), &key, gap.reason, false));
+                .count_gap(GapKind::of(self.edge.rules(), &key, gap.reason, false));
             out.facts
                 .extend(is_fed.then_some(Fact::Mastodon(MastodonFact::Gap {
                     gateway: self.number,
@@ -275,7 +293,7 @@ impl Serving {
             _ => None,
         };
         let place_of = |key: &ChannelKey| self.edge.place_of(key);
-        let input = worker::Input::from_step(now, self.edge.namespaces(), key, step, place_of);
+        let input = worker::Input::from_step(now, self.edge.rules(), key, step, place_of);
         if let (Some(publication), worker::Input::Broadcast(broadcast)) = (shared, &input) {
             let item = Item {
                 broadcast: Arc::clone(broadcast),

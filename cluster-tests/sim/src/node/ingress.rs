@@ -80,6 +80,7 @@ impl Node {
                 Effect::Superseded(_) => return Err(Superseded),
                 Effect::Forgotten(_) => {}
                 Effect::Stranger { .. } if self.has_strangers => {}
+                Effect::NamespacesDiffer(_) if self.tables_differ => {}
                 other => panic!("no process of this world causes {other:?}"),
             }
         }

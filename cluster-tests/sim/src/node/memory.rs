@@ -139,7 +139,11 @@ impl Node {
         let mut pressure = self.report(at, usage, trace);
         let shards = &mut self.workers[at].shards;
         shards.handle(now, Input::Refuse(pressure.refused), effects);
-        shards.handle(now, Input::RefuseClients(pressure.of_clients), effects);
+        shards.handle(
+            now,
+            Input::RefuseClients(pressure.of_clients, pressure.of_commands),
+            effects,
+        );
         shards.evict(now, &mut pressure.eviction, effects);
         self.check_evicted(&pressure.eviction.evicted, trace);
     }

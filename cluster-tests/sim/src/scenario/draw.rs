@@ -10,7 +10,7 @@ use crate::clock::Moment;
 use crate::features::Feature;
 use crate::mistakes::Mistake;
 use crate::random::Random;
-use crate::rules::{Ack, History, NAMES, Rules, Settings};
+use crate::rules::{Ack, History, NAMES, Rules, Settings, Tables};
 
 /// When the faults of a drawn scenario end.
 const FAULTS_END: Moment = Moment::ms(46_000);
@@ -53,6 +53,7 @@ impl Scenario {
             },
             features: features.into(),
             rules: Rules::default(),
+            tables: Tables::Equal,
             budgets_mib: draw_budgets(&mut random.fork(), nodes, constraints),
             paths: draw_paths(&mut random.fork(), nodes),
             clients: (0..random.between(3, u64::from(CLIENTS_MAX) + 1) as u8).collect(),
@@ -66,6 +67,10 @@ impl Scenario {
         // Planted mistakes are found sooner if clients can connect from the beginning.
         scenario.replaces =
             Some(replacement).filter(|_| random.chance(80) && constraints.mistake.is_none());
+        if scenario.format == Format::LATEST {
+            use Tables::{AtGateways, AtNodes, Equal};
+            scenario.tables = *random.pick(&[Equal, Equal, AtNodes, AtNodes, AtGateways]);
+        }
         scenario
     }
 }

@@ -14,6 +14,7 @@ use crate::network::SUBJECTS;
 use crate::node::EGRESS;
 use crate::trace::{Fact, Process};
 use crate::workload::CHANNELS;
+use crate::{Setup, mistakes};
 
 impl World {
     pub(super) fn start(&mut self, at: usize) {
@@ -47,7 +48,15 @@ impl World {
                     id: slot.process.to_string().parse().expect("a valid id"),
                     incarnation: Incarnation(slot.clock.wall(self.now).0),
                 };
-                let gateway = Gateway::new(number, me, now, self.setup.clone());
+                let own = self
+                    .scenario
+                    .tables
+                    .of_gateway(mistakes::rules(&self.scenario), me.incarnation.0);
+                let setup = Setup {
+                    namespaces: Arc::new(own),
+                    ..self.setup.clone()
+                };
+                let gateway = Gateway::new(number, me, now, setup);
                 slot.program = Program::Gateway(Box::new(gateway));
                 self.schedule(self.now, Event::Tick(at, life, Ticker::Mesh));
             }

@@ -17,6 +17,7 @@ use crate::features::Feature;
 use crate::mistakes::Mistake;
 use crate::node::{Node, Start};
 use crate::trace::Fact;
+use crate::{Setup, mistakes};
 
 /// For how many real requests a simulated one counts in the reports of work. Otherwise no node would be
 /// busy enough for an exchange.
@@ -148,7 +149,14 @@ impl World {
         let start = Start {
             number: at as u8,
             news,
-            setup: self.setup.clone(),
+            setup: Setup {
+                namespaces: Arc::new(
+                    self.scenario
+                        .tables
+                        .of_node(mistakes::rules(&self.scenario), incarnation),
+                ),
+                ..self.setup.clone()
+            },
             seed,
             now,
             checkpoint,

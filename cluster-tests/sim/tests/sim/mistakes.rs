@@ -514,6 +514,11 @@ fn a_worker_that_resumes_in_a_closed_history_is_found() {
 }
 
 #[test]
+fn a_gateway_that_ignores_the_namespaces_of_the_nodes_is_found() {
+    breaks(Mistake::NodesTablesIgnored, &["no_history_for_clients"]);
+}
+
+#[test]
 fn a_token_that_outlasts_its_expiry_is_found() {
     breaks(Mistake::ExpiryWithLeeway, &["nothing_after_expiry"]);
 }

@@ -52,6 +52,11 @@ pub enum Errand {
     Disconnect(AppId, std::sync::Arc<str>),
     /// Asks about single clients. Gateways may send it too, on `admin.watch`.
     Inquiry(crate::console::Inquiry),
+    /// Returns [`Digests`](crate::differences::Digests) of the settings of a gateway. Since format 3.
+    Digests {
+        salt: u64,
+        by_app: bool,
+    },
     /// Returns the process's part of a support bundle.
     Describe,
 }

@@ -17,6 +17,7 @@ pub mod channel;
 pub mod console;
 mod delays;
 pub mod deliveries;
+pub mod differences;
 pub mod errand;
 pub mod escape;
 pub mod findings;

@@ -168,6 +168,9 @@ pub struct Process {
     /// 100 is one core.
     pub cpu_percent: u32,
     pub memory_mb: u32,
+    /// Only until the upgrade is finished.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pending: Option<crate::upgrade::PendingSettings>,
 }
 
 impl Default for Process {
@@ -178,6 +181,7 @@ impl Default for Process {
             admin: String::new(),
             cpu_percent: 0,
             memory_mb: 0,
+            pending: None,
         }
     }
 }

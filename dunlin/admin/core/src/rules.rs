@@ -1,55 +1,91 @@
-//! The rules of a channel in words. Gateways and owners each know some of them, from their own
-//! configuration.
+//! The rules of a channel in words, each with its source. Gateways apply some, and the owner the others.
 
 use proto::app::App;
 use proto::channel::{ChannelKey, ChannelKind};
-use proto::namespace::{ClientHistory, Namespaces, Presence, Slow, Standby};
+use proto::namespace::{ClientHistory, Key, Namespace, Namespaces, Presence, Slow, Standby};
+use proto::rules::{Origin, RuleBook};
 use serde::{Deserialize, Serialize};
 
 use crate::words::{count, counted, length};
+
+const DEFAULT: &str = "default";
+const NAME: &str = "the name";
+const TABLE: &str = "[apps.centrifuge]";
 
 /// One rule.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rule {
     pub name: String,
     pub text: String,
+    /// The setting that has decided it.
+    #[serde(default)]
+    pub source: String,
 }
 
-fn rules(all: impl IntoIterator<Item = (&'static str, Option<String>)>) -> Vec<Rule> {
-    let rule = |(name, text): (&str, Option<String>)| {
-        let (name, text) = (name.into(), text?);
-        Some(Rule { name, text })
-    };
-    all.into_iter().filter_map(rule).collect()
+fn rule(name: &str, text: impl Into<String>, source: impl Into<String>) -> Rule {
+    Rule {
+        name: name.into(),
+        text: text.into(),
+        source: source.into(),
+    }
+}
+
+/// `is_alone`: a single server has one file.
+fn in_file(entry: &Namespace, whose: &str, is_alone: bool) -> String {
+    match is_alone {
+        true => format!("[[namespaces]] {entry}"),
+        false => format!("[[namespaces]] {entry} in {whose} file"),
+    }
 }
 
 /// What a gateway decides. `app` is `None` for Mastodon.
-pub fn at_gateway(app: Option<&App>, namespaces: &Namespaces, key: &ChannelKey) -> Vec<Rule> {
-    let of = namespaces.rules(key);
-    let presence = of.presence.map(|presence| match presence {
-        Presence::List => "members see each other",
-        Presence::Count => "members see only their number",
-    });
-    let settings = app.and_then(|app| app.centrifuge.as_ref());
+pub fn at_gateway(
+    app: Option<&App>,
+    book: &RuleBook,
+    key: &ChannelKey,
+    is_alone: bool,
+) -> Vec<Rule> {
+    let of = book.rules(key);
+    let source = |of: Key| match book.origin(key, of) {
+        Origin::Default => DEFAULT.into(),
+        Origin::Gateway(entry) => in_file(entry, "a gateway's", is_alone),
+        Origin::Nodes(entry) => in_file(entry, "the nodes'", is_alone),
+    };
+    let settings = app.and_then(App::centrifugo);
     let options = settings.and_then(|settings| Some(settings.options(&key.channel)?.0));
-    let of_centrifuge = options.filter(|options| options.presence);
-    let presence = presence.or(of_centrifuge.map(|_| "Centrifuge clients are members"));
+    let presence = match of.presence {
+        Some(Presence::List) => Some(("members see each other", source(Key::Presence))),
+        Some(Presence::Count) => Some(("members see only their number", source(Key::Presence))),
+        None => (options.is_some_and(|options| options.presence))
+            .then(|| ("Centrifuge clients are members", TABLE.into())),
+    };
+    let cache = of
+        .is_cache
+        .then_some(("new subscribers get the last event", NAME));
+    let recovers = options.filter(|options| options.is_cache);
+    let cache =
+        cache.or(recovers.map(|_| ("Centrifuge clients recover only the last event", TABLE)));
     let slow = match of.slow {
         Slow::Disconnect => "are disconnected",
         Slow::Gap => "stay connected, and catch up or get a gap",
     };
-    let hidden = (of.client_history == ClientHistory::None)
-        .then_some("none; only backends read the history");
-    let cache = of.is_cache.then_some("new subscribers get the last event");
-    let recovers = options.filter(|options| options.is_cache);
-    let cache = cache.or(recovers.map(|_| "Centrifuge clients recover only the last event"));
-    rules([
-        ("Subscribing", Some(access(app, key).into())),
-        ("Presence", presence.map(Into::into)),
-        ("Cache", cache.map(Into::into)),
-        ("Slow clients", Some(slow.into())),
-        ("History for clients", hidden.map(Into::into)),
-    ])
+    let past = match of.client_history {
+        ClientHistory::All => "all that is kept",
+        ClientHistory::None => "none; only backends read the history",
+    };
+    let is_by_table = settings.is_some() && !proto::app::centrifuge::needs_token(&key.channel);
+    let all = [
+        Some(rule(
+            "Subscribing",
+            access(app, key),
+            if is_by_table { TABLE } else { NAME },
+        )),
+        presence.map(|(text, source)| rule("Presence", text, source)),
+        cache.map(|(text, source)| rule("Cache", text, source)),
+        Some(rule("Slow clients", slow, source(Key::Slow))),
+        app.map(|_| rule("History for clients", past, source(Key::ClientHistory))),
+    ];
+    all.into_iter().flatten().collect()
 }
 
 fn access(app: Option<&App>, key: &ChannelKey) -> &'static str {
@@ -57,13 +93,12 @@ fn access(app: Option<&App>, key: &ChannelKey) -> &'static str {
         return "needs an access token of Mastodon";
     };
     let options = app
-        .centrifuge
-        .as_ref()
+        .centrifugo()
         .map(|settings| settings.options(&key.channel));
     let needs_token = proto::app::centrifuge::needs_token(&key.channel);
     match (key.channel.kind(), options) {
         (ChannelKind::User, _) => "only for this user",
-        (ChannelKind::Public, None) => "open to all clients",
+        (ChannelKind::Public, None) if key.channel.format().is_one() => "open to all clients",
         (ChannelKind::Public, Some(Some((options, _)))) if !needs_token => {
             if options.allow_user_limited_channels && key.channel.as_str().contains('#') {
                 "only for the users in its name"
@@ -103,9 +138,24 @@ pub fn at_owner(namespaces: &Namespaces, key: &ChannelKey, is_alone: bool) -> Ve
         true => "yes, a publish is acknowledged when it is on disk",
         false => "no",
     };
-    rules([
-        ("History", Some(history)),
-        ("Copies", (!is_alone).then(|| copies.into())),
-        ("Durable", Some(durable.into())),
-    ])
+    let source = |keys: &[Key]| match namespaces.deciding(key, keys) {
+        Some(entry) => in_file(entry, "the owner's", is_alone),
+        None => DEFAULT.into(),
+    };
+    let of_history = [
+        Key::HistoryPublications,
+        Key::HistoryAge,
+        Key::HistoryAgeFrom,
+        Key::HistoryBytes,
+    ];
+    let of_disk = match of.is_durable && namespaces.is_durable_by_default() {
+        true => "durable = true".into(),
+        false => source(&[Key::Ack]),
+    };
+    let all = [
+        Some(rule("History", history, source(&of_history))),
+        (!is_alone).then(|| rule("Copies", copies, source(&[Key::Ack, Key::Standby]))),
+        Some(rule("Durable", durable, of_disk)),
+    ];
+    all.into_iter().flatten().collect()
 }

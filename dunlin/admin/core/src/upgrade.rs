@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::board::LastVitals;
 use crate::messages::Process;
 use crate::seen::ClusterView;
+use crate::words::counted;
 
 /// The formats of a cluster and its processes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,6 +24,25 @@ pub struct Upgrade {
     pub processes: Vec<ProcessFormat>,
     /// Why the upgrade cannot be finished now.
     pub blocked: Option<String>,
+    /// What changes for clients when it is finished, as sentences.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub effects: Vec<String>,
+}
+
+/// Most keys in [`PendingSettings`].
+pub const KEYS_MAX: usize = 50;
+
+/// The settings of a process whose effect depends on the format.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PendingSettings {
+    /// The values in its `[[namespaces]]` that gateways apply.
+    pub keys: Vec<String>,
+    /// Its apps without `[apps.centrifuge]`.
+    pub plain_apps: usize,
+    /// Why they would not work in the next format.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub objection: Option<String>,
 }
 
 /// A node or a gateway. Version and format are `None` without current vitals.
@@ -74,11 +94,20 @@ impl Upgrade {
         let reasons: Vec<_> = processes
             .iter()
             .filter_map(ProcessFormat::objection)
+            .chain(seen.board.nodes.iter().filter_map(|(name, last)| {
+                let why = last.fresh()?.process.pending.as_ref()?.objection.as_ref()?;
+                Some(format!("at node {name}, {why}"))
+            }))
             .collect();
         Ok(Self {
             format: members.format.into(),
             latest: Format::LATEST.into(),
             blocked: (is_pending && !reasons.is_empty()).then(|| reasons.join("; ")),
+            effects: if is_pending {
+                effects(seen)
+            } else {
+                Vec::new()
+            },
             processes,
         })
     }
@@ -96,6 +125,41 @@ impl Upgrade {
             None => format!("The format is still {format}, and all processes can read {latest}. `dunlin upgrade --finish` raises it."),
         })
     }
+}
+
+/// The keys of nodes that some gateway lacks, and the apps that gain a protocol.
+fn effects(seen: &ClusterView<'_>) -> Vec<String> {
+    let nodes = seen.board.nodes.values().filter_map(LastVitals::fresh);
+    let of_nodes = nodes.filter_map(|vitals| vitals.process.pending.as_ref());
+    let gateways = seen.board.gateways.values().filter_map(LastVitals::fresh);
+    let of_gateways = Vec::from_iter(gateways.map(|vitals| vitals.process.pending.as_ref()));
+    let is_in_force = |key: &&String| {
+        let has_key =
+            |own: &Option<&PendingSettings>| own.is_some_and(|own| own.keys.contains(key));
+        !of_gateways.is_empty() && of_gateways.iter().all(has_key)
+    };
+    let keys = of_nodes.clone().flat_map(|pending| &pending.keys);
+    let keys = BTreeSet::from_iter(keys.filter(|key| !is_in_force(key)));
+    let mut effects = Vec::from_iter(
+        keys.iter()
+            .map(|key| format!("All gateways apply {key}, from the nodes' file.")),
+    );
+    if of_nodes
+        .clone()
+        .any(|pending| pending.keys.len() == KEYS_MAX)
+    {
+        effects.push(format!(
+            "Only the first {KEYS_MAX} such keys of a node were compared."
+        ));
+    }
+    let apps = of_gateways.iter().flatten().map(|own| own.plain_apps).max();
+    effects.extend(apps.filter(|apps| *apps > 0).map(|apps| {
+        format!(
+            "Gateways serve the Centrifuge protocol for {} without [apps.centrifuge], with the same rules as the other protocols. `centrifuge = false` turns it off; a stored app takes that only afterwards.",
+            counted(apps as u64, "app")
+        )
+    }));
+    effects
 }
 
 impl ProcessFormat {

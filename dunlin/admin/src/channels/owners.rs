@@ -14,7 +14,7 @@ use gateway::core::protocol::centrifuge::convert::client_info;
 use gateway::core::protocol::pusher::event::event_name;
 use gateway::core::uplink::{Action, Order};
 use proto::app::App;
-use proto::channel::{ChannelKey, ChannelKind, ChannelName};
+use proto::channel::{Alphabet, ChannelKey, ChannelKind, ChannelName};
 use proto::content::Content;
 use proto::error::ErrorCode;
 use proto::id::AppId;
@@ -238,11 +238,13 @@ impl<'a> Owners<'a> {
         if !app.enabled {
             return Err((409, format!("app {} is disabled", app.id)));
         }
-        if app.centrifuge.is_none() {
-            app.bounds
-                .channel(key.channel.as_str())
-                .map_err(|why| (400, format!("name: {why}")))?;
-        }
+        let alphabet = app
+            .centrifuge
+            .as_ref()
+            .map_or(Alphabet::Basic, |_| Alphabet::Wide);
+        app.bounds
+            .channel_in(alphabet, key.channel.as_str())
+            .map_err(|why| (400, format!("name: {why}")))?;
         if key.channel.format() > self.admin.format() {
             return Err(refusal(ErrorCode::UpgradePending));
         }

@@ -236,7 +236,12 @@ async fn channel(
         part.clients = metrics.read().clients;
         let app = gateway.app(&key.app);
         if app.is_some() || key.app == proto::mastodon::app() {
-            part.gateway_rules = rules::at_gateway(app.as_deref(), &gateway.namespaces, &key);
+            part.gateway_rules = rules::at_gateway(
+                app.as_deref(),
+                &gateway.book(),
+                &key,
+                admin.role != Role::Gateway,
+            );
         }
     }
     Ok(part)

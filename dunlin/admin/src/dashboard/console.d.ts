@@ -110,7 +110,7 @@ interface Subscribers {
   gateways: Record<string, number | undefined>;
   split: string;
   connections: Connection[];
-  rules: { name: string; text: string }[];
+  rules: { name: string; text: string; source: string }[];
   unanswered: Unanswered[];
 }
 

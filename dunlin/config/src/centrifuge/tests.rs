@@ -21,6 +21,19 @@ fn assert_refused(keys: &str, expected: &str) {
 }
 
 #[test]
+fn a_plain_app_has_the_default_times_and_limits() {
+    let (own, plain) = (app("").centrifuge.unwrap(), Settings::plain());
+    let with_plain_rules = Settings {
+        policy: plain.policy,
+        anonymous: plain.anonymous,
+        refresh_outage: plain.refresh_outage,
+        namespaces: plain.namespaces.clone(),
+        ..(*own).clone()
+    };
+    assert_eq!(with_plain_rules, *plain);
+}
+
+#[test]
 fn invalid_settings_name_their_key_and_no_secret() {
     for (keys, expected) in [
         ("ping_interval_s = 0", "ping_interval_s: expected 1 to"),
@@ -103,8 +116,8 @@ fn only_one_app_has_the_bare_paths() {
 
 /// Whether a client with only the key may read the past of a channel. `None`: it may not subscribe.
 fn past_without_token(app: &App, channel: &str) -> Option<bool> {
-    let namespaces = Default::default();
-    let caller = Caller::new(app, &namespaces, Principal::Client);
+    let book = Default::default();
+    let caller = Caller::new(app, &book, Principal::Client);
     let authorization = caller
         .require::<Subscribe>(&channel.parse().unwrap())
         .ok()?;

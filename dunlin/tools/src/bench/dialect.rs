@@ -14,7 +14,7 @@ use crate::wire::centrifuge::Encoding;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(super) enum Dialect {
     Pusher,
-    /// The Centrifuge protocol in JSON, of Dunlin or Centrifugo. The secret of --app is the API key.
+    /// The Centrifuge protocol in JSON, of Dunlin or Centrifugo. The secret of --app is the API key. It uses the paths without /app/KEY; see bare_paths.
     Centrifugo,
     /// The Centrifuge protocol in Protobuf.
     CentrifugoProtobuf,

@@ -23,6 +23,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
+pub(super) use self::clients::rules;
 use super::inspect::{AdminTarget, print};
 use crate::client::problem;
 use crate::terminal::{self, note, one_line};

@@ -5,6 +5,7 @@ use std::io::IsTerminal;
 use clap::{ArgGroup, Args};
 use dunlin_config::exit::Failure;
 use dunlin_config::values;
+use gateway::protocol::pusher::auth::ALL_NAMES;
 use hyper::Method;
 use proto::channel::ChannelName;
 use proto::message::PAGE_MESSAGES_MAX;
@@ -13,12 +14,14 @@ use serde_json::Value;
 
 use super::ServerArguments;
 use super::backend::{Backend, print};
+use crate::client::in_path;
 use crate::terminal::{json, note, printable};
 
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("part").args(["last", "after", "all", "clear"]))]
 pub struct Options {
     /// Name of the channel.
+    #[arg(value_parser = super::channel_name)]
     channel: ChannelName,
     /// Print this number of the newest messages [default: 100].
     #[arg(long, value_name = "N", value_parser = values::within(values::count::<u32>, 1..=u32::MAX))]
@@ -54,8 +57,9 @@ pub fn run(options: &Options) -> Result<(), Failure> {
 
 impl Options {
     async fn clear(&self, backend: &mut Backend) -> Result<(), Failure> {
-        let path = format!("channels/{}/clear_history", self.channel);
-        let answer = backend.ask(Method::POST, &path, &[]).await?;
+        let answer = backend
+            .ask(Method::POST, &self.path("clear_history"), &[ALL_NAMES])
+            .await?;
         let position = answer["position"].as_str().unwrap_or_default();
         print(if self.json {
             json(&answer)
@@ -111,9 +115,14 @@ impl Options {
         wanted: usize,
     ) -> Result<Value, Failure> {
         let limit = wanted.min(PAGE_MESSAGES_MAX.into()).to_string();
-        let parameters = Vec::from_iter(from.into_iter().chain([("limit", &*limit)]));
-        let path = format!("channels/{}/history", self.channel);
-        backend.ask(Method::GET, &path, &parameters).await
+        let parameters = Vec::from_iter(from.into_iter().chain([("limit", &*limit), ALL_NAMES]));
+        backend
+            .ask(Method::GET, &self.path("history"), &parameters)
+            .await
+    }
+
+    fn path(&self, action: &str) -> String {
+        format!("channels/{}/{action}", in_path(self.channel.as_str()))
     }
 
     /// `false`: the reader has closed the pipe.

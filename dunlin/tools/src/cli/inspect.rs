@@ -68,7 +68,7 @@ enum Question {
     /// The table is ordered by deliveries plus load. Each publication adds 1 to the load of its
     /// channel, 1 for each gateway that follows the channel, and 1 for each KiB.
     Busiest(busiest::Options),
-    /// Show one channel: its owner, its position, its history, and the gateways that follow it.
+    /// Show one channel: its owner, its position, its history, the gateways that follow it, and its rules.
     Channel {
         #[command(flatten)]
         channel: ChannelChoice,
@@ -116,7 +116,9 @@ pub fn run(options: &Options) -> Result<(), Failure> {
             query
                 .append_pair("app", key.app.as_str())
                 .append_pair("name", key.channel.as_str());
-            at.ask(&query.finish(), |channel| print_channel(&channel))
+            at.ask(&query.finish(), |channel| {
+                print_channel(&channel) + &console::rules(at, &key)
+            })
         }
     };
     print(&text?)

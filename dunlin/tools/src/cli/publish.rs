@@ -35,6 +35,7 @@ const KEYLESS_FOR: Duration = Duration::from_secs(1);
 #[derive(Debug, Args)]
 pub struct Options {
     /// Name of the channel.
+    #[arg(value_parser = super::channel_name)]
     channel: ChannelName,
     /// Name of the events.
     #[arg(long, default_value = "message")]

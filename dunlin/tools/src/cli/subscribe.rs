@@ -1,7 +1,7 @@
 //! `dunlin sub`: prints the messages of channels. Subscribes to public channels with
 //! server-sent events, and to private ones over WebSocket, signed with the app's
-//! secret. After a lost connection it resumes where it left off: it prints the missed
-//! messages, or reports the gap.
+//! secret. All other channels get a signed event stream, which is no member. After a lost
+//! connection it resumes where it left off: it prints the missed messages, or reports the gap.
 
 use std::collections::BTreeMap;
 use std::io::{BufWriter, ErrorKind, IsTerminal, Write};
@@ -13,6 +13,7 @@ use dunlin_config::exit::{Exit, Failure};
 use dunlin_config::values;
 use futures_util::SinkExt;
 use gateway::core::history::Rewind;
+use gateway::protocol::pusher::auth::ALL_NAMES;
 use hyper::StatusCode;
 use proto::channel::{ChannelKind, ChannelName};
 use proto::message::PAGE_MESSAGES_MAX;
@@ -21,6 +22,7 @@ use serde_json::Value;
 use tokio::sync::mpsc;
 
 use super::{ServerArguments, Target};
+use crate::client::signed_target;
 use crate::follow::{End, Never, message, next_bytes, next_frame, open_socket, opened};
 use crate::terminal::{json as safe_json, note, printable};
 use crate::wire::event_stream::Parser;
@@ -41,7 +43,7 @@ const PING: Duration = Duration::from_secs(30);
 #[derive(Debug, Args)]
 pub struct Options {
     /// Names of the channels.
-    #[arg(required = true)]
+    #[arg(required = true, value_parser = super::channel_name)]
     channels: Vec<ChannelName>,
     /// First print this number of earlier messages of each channel, 1 to 1000.
     #[arg(long, value_name = "N", group = "past", value_parser = values::within(values::count::<u32>, 1..=PAGE_MESSAGES_MAX.into()))]
@@ -82,10 +84,14 @@ enum Report {
 
 async fn subscribe(options: &Options, target: &Target) -> Result<(), Failure> {
     let (reports, mut printing) = mpsc::channel(PRINT_QUEUE);
-    let (private, public): (Vec<_>, Vec<_>) = options
-        .channels
-        .iter()
-        .cloned()
+    let all = options.channels.iter().cloned();
+    let needs_signed_stream = |channel: &ChannelName| {
+        !channel.format().is_one()
+            || matches!(channel.kind(), ChannelKind::Presence | ChannelKind::User)
+    };
+    let (signed, basic): (Vec<_>, Vec<_>) = all.partition(needs_signed_stream);
+    let (private, public): (Vec<_>, Vec<_>) = basic
+        .into_iter()
         .partition(|channel| channel.kind() != ChannelKind::Public);
     let last = options.last.map(|last| Rewind::Messages(last as u16));
     let rewind = last.or(options.since.map(Rewind::Seconds));
@@ -98,11 +104,16 @@ async fn subscribe(options: &Options, target: &Target) -> Result<(), Failure> {
         }
     };
     let mut connections = tokio::task::JoinSet::new();
-    for channels in public.chunks(STREAM_CHANNELS) {
+    for channels in public
+        .chunks(STREAM_CHANNELS)
+        .chain(signed.chunks(STREAM_CHANNELS))
+    {
+        let is_signed = needs_signed_stream(&channels[0]);
         let source = Source::Stream(Stream {
-            path: stream_path(&target.app.key, channels, rewind),
+            query: stream_query(channels, rewind),
+            is_signed,
             last_event_id: options.after.map(|position| position.to_string()),
-            fallback: Some(socket(channels)),
+            fallback: (!is_signed).then(|| socket(channels)),
             is_forbidden: false,
         });
         connections.spawn(reconnect_until_refused(
@@ -188,7 +199,8 @@ enum Source {
 
 /// Public channels, as an event stream.
 struct Stream {
-    path: String,
+    query: String,
+    is_signed: bool,
     /// The cursor to resume from.
     last_event_id: Option<String>,
     /// For an app whose public channels need a signature too. `None` once a stream has opened.
@@ -250,13 +262,13 @@ fn truncated(channel: &str) -> Report {
     ))
 }
 
-fn stream_path(key: &str, channels: &[ChannelName], rewind: Option<Rewind>) -> String {
+fn stream_query(channels: &[ChannelName], rewind: Option<Rewind>) -> String {
     let mut query = form_urlencoded::Serializer::new(String::from("envelope=true"));
     for channel in channels {
         query.append_pair("channel", channel.as_str());
     }
     query.extend_pairs(rewind.map(|rewind| ("rewind", rewind.to_string())));
-    format!("/app/{key}/sse?{}", query.finish())
+    query.finish()
 }
 
 impl Stream {
@@ -267,11 +279,21 @@ impl Stream {
         was_live: &mut bool,
     ) -> Result<Never, End> {
         let mut connection = server.url.connect().await?;
-        let path = match &self.last_event_id {
-            Some(id) => format!("{}&last_event_id={id}", self.path),
-            None => self.path.clone(),
+        let (path, mut query) = (format!("/app/{}/sse", server.app.key), self.query.clone());
+        query.extend(
+            self.last_event_id
+                .iter()
+                .map(|id| format!("&last_event_id={id}")),
+        );
+        let target = match self.is_signed {
+            true => signed_target(
+                &server.app,
+                &path,
+                &format!("{query}&{}={}", ALL_NAMES.0, ALL_NAMES.1),
+            ),
+            false => format!("{path}?{query}"),
         };
-        let response = connection.get(&path).await?;
+        let response = connection.get(&target).await?;
         self.is_forbidden = response.status() == StatusCode::FORBIDDEN;
         let mut response = opened(&server.url, response).await?;
         self.fallback = None;

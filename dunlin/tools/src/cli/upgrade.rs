@@ -41,6 +41,7 @@ fn attempt(options: &Options) -> Result<(), Failure> {
                 "the upgrade cannot be finished: {why}. Start these processes with this version, or remove them"
             )));
         }
+        upgrade.effects.iter().for_each(note);
         if !options.yes {
             confirm(&upgrade)?;
         }
@@ -83,6 +84,15 @@ fn describe(upgrade: &Upgrade) -> String {
         "{table}\n{}\n",
         upgrade.next_step().unwrap_or_else(finished)
     );
+    if upgrade.is_pending() && !upgrade.effects.is_empty() {
+        text += "This then takes effect:\n";
+        text.extend(
+            upgrade
+                .effects
+                .iter()
+                .map(|effect| format!("  {}\n", printable(effect))),
+        );
+    }
     if let Some(why) = &upgrade.blocked {
         text += &format!("Not yet: {}.\n", printable(why));
     }

@@ -144,6 +144,17 @@ struct Follower {
 }
 
 impl Follower {
+    /// A token of the app for all its channels.
+    fn app_token(&self, user: Option<String>) -> String {
+        let claims = Claims {
+            exp: UnixTime::now().secs() + TOKEN_LIFE_S,
+            sub: user,
+            subscribe: self.names.clone(),
+            ..Claims::default()
+        };
+        token::issue(&self.run.app.key, &self.run.app.secret, &claims)
+    }
+
     async fn run_forever(mut self) {
         let mut wait = BACKOFF[0];
         loop {
@@ -269,15 +280,7 @@ impl Follower {
             query.append_pair("envelope", "true");
         }
         if self.shows_token {
-            let claims = Claims {
-                exp: UnixTime::now().secs() + TOKEN_LIFE_S,
-                subscribe: self.names.clone(),
-                ..Claims::default()
-            };
-            query.append_pair(
-                "token",
-                &token::issue(&run.app.key, &run.app.secret, &claims),
-            );
+            query.append_pair("token", &self.app_token(None));
         }
         let resumes = self.cursors.iter().any(Option::is_some);
         let cursor = wire::cursor_text(&self.cursors);

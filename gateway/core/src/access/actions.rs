@@ -3,7 +3,7 @@
 use proto::channel::{ChannelKey, ChannelKind, ChannelName};
 use proto::namespace::ClientHistory;
 
-use super::policy::{Namespace, Openness, check_length, has_members, require};
+use super::policy::{Namespace, Openness, check_length, has_members, plain_kind, require};
 use super::{Caller, Denial, Principal, Proof, Rule};
 use crate::token::Grant;
 
@@ -22,6 +22,9 @@ const PUBLISH: [&str; 2] = [
 
 /// Something that needs an authorisation.
 pub trait Action: Sized {
+    /// What it is, before the name of a channel.
+    const WORDS: &str;
+
     /// The rule of the action.
     ///
     /// # Errors
@@ -131,6 +134,20 @@ impl Subscribe {
         })
     }
 
+    /// A Centrifuge client of an app without `[apps.centrifuge]` has the rights of any other client.
+    fn of_plain(caller: &Caller<'_>, key: &ChannelKey, user: &str) -> Result<Self, Rule> {
+        let rights = Self::of_client(caller, key)?;
+        let has_members = key.channel.kind() == ChannelKind::Presence;
+        require(!has_members || !user.is_empty(), Rule::MemberNeedsUser)?;
+        let choices = Choices {
+            may_recover: true,
+            may_position: true,
+            may_see_joins: has_members,
+            may_filter: false,
+        };
+        Ok(Self { choices, ..rights })
+    }
+
     fn of_connected(caller: &Caller<'_>, key: &ChannelKey, user: &str) -> Result<Self, Denial> {
         let namespace = match caller.proof {
             Proof::Order => Namespace::of(caller.app, &key.channel)?,
@@ -163,10 +180,15 @@ impl Subscribe {
 }
 
 impl Action for Subscribe {
+    const WORDS: &str = "a subscription to";
+
     fn allow(caller: &Caller<'_>, key: &ChannelKey) -> Result<Self, Denial> {
         check_length(caller.app, &key.channel)?;
         match (key.channel.user(), caller.principal) {
             (Some(user), _) => Ok(Self::of_user(caller, user)?),
+            (None, Principal::Connected(user)) if caller.is_plain() => {
+                Ok(Self::of_plain(caller, key, user)?)
+            }
             (None, Principal::Connected(user)) => Self::of_connected(caller, key, user),
             (None, _) => Ok(Self::of_client(caller, key)?),
         }
@@ -174,6 +196,8 @@ impl Action for Subscribe {
 }
 
 impl Action for ReadHistory {
+    const WORDS: &str = "a request for the history of";
+
     fn allow(caller: &Caller<'_>, key: &ChannelKey) -> Result<Self, Denial> {
         let (app, channel) = (caller.app, &key.channel);
         let is_named = caller.names(Grant::may_subscribe, channel);
@@ -192,7 +216,13 @@ impl Action for ReadHistory {
                 caller
                     .check_history_kept(key)
                     .and(caller.check_history_open(key))?;
-                if !is_named {
+                if caller.is_plain() {
+                    let is_open = Openness::of(app, channel) == Openness::WithPast;
+                    require(
+                        is_named || is_open || caller.subscription.is_some(),
+                        Rule::MayNotRead,
+                    )?;
+                } else if !is_named {
                     namespace.check_right(
                         namespace.options.history,
                         HISTORY,
@@ -207,6 +237,8 @@ impl Action for ReadHistory {
 }
 
 impl Action for ReadMembers {
+    const WORDS: &str = "a request for the members of";
+
     fn allow(caller: &Caller<'_>, key: &ChannelKey) -> Result<Self, Denial> {
         let namespace = match caller.principal {
             Principal::Backend => return Ok(Self(())),
@@ -216,22 +248,26 @@ impl Action for ReadMembers {
         };
         let options = namespace.options;
         require(
-            has_members(&caller.namespaces.rules(key), options.presence),
+            has_members(&caller.book.rules(key), options.presence),
             Rule::NoMembers,
         )?;
-        if let Principal::Connected(user) = caller.principal {
-            namespace.check_right(
-                options.read_presence,
-                PRESENCE,
-                user,
-                caller.subscription.is_some(),
-            )?;
+        let is_subscribed = caller.subscription.is_some();
+        match caller.principal {
+            Principal::Connected(_) if caller.is_plain() => {
+                require(is_subscribed, Rule::NotSubscribed)?
+            }
+            Principal::Connected(user) => {
+                namespace.check_right(options.read_presence, PRESENCE, user, is_subscribed)?;
+            }
+            _ => {}
         }
         Ok(Self(()))
     }
 }
 
 impl Action for SendEvent {
+    const WORDS: &str = "a client event in";
+
     fn allow(caller: &Caller<'_>, key: &ChannelKey) -> Result<Self, Denial> {
         let is_named = caller.names(Grant::may_send_events, &key.channel);
         caller.check_client_events(&key.channel, is_named)?;
@@ -241,12 +277,16 @@ impl Action for SendEvent {
 }
 
 impl Action for Publish {
+    const WORDS: &str = "a publish to";
+
     fn allow(caller: &Caller<'_>, key: &ChannelKey) -> Result<Self, Denial> {
         let (app, channel) = (caller.app, &key.channel);
         check_length(app, channel)?;
         match caller.principal {
             Principal::Backend => {}
+            Principal::ApiKey if channel.user().is_some() && caller.accepts_app_credentials() => {}
             Principal::ApiKey => drop(Namespace::of(app, channel)?),
+            Principal::Connected(_) if caller.is_plain() => drop(SendEvent::allow(caller, key)?),
             Principal::Client => {
                 require(
                     caller.names(Grant::may_publish, channel),
@@ -278,6 +318,8 @@ impl Action for Publish {
 }
 
 impl Action for Manage {
+    const WORDS: &str = "a change of";
+
     fn allow(caller: &Caller<'_>, key: &ChannelKey) -> Result<Self, Denial> {
         match caller.principal {
             Principal::Client | Principal::Connected(_) => Err(Rule::NeedsCredential)?,
@@ -291,6 +333,15 @@ impl Action for Manage {
 }
 
 impl Caller<'_> {
+    fn is_plain(&self) -> bool {
+        self.app.centrifugo().is_none()
+    }
+
+    fn accepts_app_credentials(&self) -> bool {
+        let settings = self.app.centrifuge.as_ref();
+        settings.is_some_and(|settings| settings.accepts_app_credentials())
+    }
+
     /// Whether a claim of its token names a channel.
     fn names(&self, claim: fn(&Grant, &ChannelName) -> bool, channel: &ChannelName) -> bool {
         self.grant.is_some_and(|grant| claim(grant, channel))
@@ -298,37 +349,44 @@ impl Caller<'_> {
 
     fn check_history_kept(&self, key: &ChannelKey) -> Result<(), Rule> {
         require(
-            self.namespaces.rules(key).history.publications > 0,
+            self.book.rules(key).history.publications > 0,
             Rule::NoHistory,
         )
     }
 
     fn check_history_open(&self, key: &ChannelKey) -> Result<(), Rule> {
         require(
-            self.namespaces.rules(key).client_history == ClientHistory::All,
+            self.book.rules(key).client_history == ClientHistory::All,
             Rule::HistoryClosed,
         )
     }
 
     /// The rule for the messages of clients in private and presence channels, in every protocol.
     fn check_client_events(&self, channel: &ChannelName, is_named: bool) -> Result<(), Rule> {
-        let kind = channel.kind();
+        let kind = match self.is_plain() {
+            true => plain_kind(channel),
+            false => channel.kind(),
+        };
         require(self.app.client_events, Rule::ClientEventsOff)?;
         require(
             matches!(kind, ChannelKind::Private | ChannelKind::Presence),
             Rule::NoEventsIn(kind),
         )?;
         let basis = self.subscription.ok_or(Rule::NotSubscribed)?;
-        require(basis == Basis::Backend || is_named, Rule::MayNotSendEvents)
+        // A signature includes events. An order of the server API only says what the user receives.
+        let is_order = self.is_plain() && self.principal != Principal::Client;
+        require(
+            basis == Basis::Backend && !is_order || is_named,
+            Rule::MayNotSendEvents,
+        )
     }
 
-    /// A token of an issuer is valid in Centrifuge too, so its publish proxy holds on every way in. With
-    /// a signature or a token of the app, the backend has decided already.
+    /// If a token is valid in Centrifuge too, the publish proxy holds on every way in. With a signature
+    /// or another token, the backend has decided already.
     fn check_token_proxy(&self, channel: &ChannelName) -> Result<(), Denial> {
+        let is_accepted = |grant: &Grant| grant.is_of_issuer || self.accepts_app_credentials();
         match Namespace::of(self.app, channel) {
-            Ok(namespace) if self.grant.is_some_and(|grant| grant.is_of_issuer) => {
-                self.check_proxy(namespace)
-            }
+            Ok(namespace) if self.grant.is_some_and(is_accepted) => self.check_proxy(namespace),
             _ => Ok(()),
         }
     }

@@ -3,7 +3,7 @@
 
 use std::sync::LazyLock;
 
-use proto::app::centrifuge::{Options, Right, Settings, needs_token};
+use proto::app::centrifuge::{Api, Options, Right, Settings, needs_token};
 use proto::app::{App, Bounds};
 use proto::channel::{ChannelKind, ChannelName};
 use proto::namespace::Presence;
@@ -21,8 +21,15 @@ const CHANNELS_MAX_DEFAULT: usize = 128;
 /// Its namespace is unknown.
 pub fn options<'a>(settings: &'a Settings, channel: &ChannelName) -> Result<&'a Options, Rule> {
     static NONE: LazyLock<Options> = LazyLock::new(Options::default);
+    static OF_MEMBERS: LazyLock<Options> = LazyLock::new(|| Options {
+        presence: true,
+        join_leave: true,
+        force_recovery: true,
+        ..Options::default()
+    });
     match channel.kind() {
         ChannelKind::User => Ok(&NONE),
+        ChannelKind::Presence if settings.is_plain() => Ok(&OF_MEMBERS),
         _ => Ok(settings.options(channel).ok_or(Rule::UnknownNamespace)?.0),
     }
 }
@@ -37,6 +44,11 @@ pub fn has_members(rules: &ChannelRules<'_>, of_namespace: bool) -> bool {
 /// Whether a client with the public key gets all of a channel, so that its credential need not be verified.
 pub fn needs_no_credential(app: &App, channel: &ChannelName) -> bool {
     Openness::of(app, channel) == Openness::WithPast
+}
+
+/// Whether the backend can list the channels of an app with their subscribers, whatever clients get.
+pub fn is_listed(app: &App) -> bool {
+    app.centrifugo().is_some_and(|own| own.api != Api::Off)
 }
 
 /// Most subscriptions of a Centrifuge client.
@@ -61,6 +73,15 @@ pub(super) fn check_length(app: &App, channel: &ChannelName) -> Result<(), Rule>
         || most == Bounds::default().channel_bytes_max
         || channel.kind() == ChannelKind::User;
     require(fits, Rule::NameTooLong(most as u16))
+}
+
+/// The kind of a channel in an app without `[apps.centrifuge]`. A name that only Centrifuge has, such as
+/// `chat:room`, may be meant as protected, so it counts as private.
+pub fn plain_kind(channel: &ChannelName) -> ChannelKind {
+    match channel.kind() {
+        ChannelKind::Public if !channel.format().is_one() => ChannelKind::Private,
+        kind => kind,
+    }
 }
 
 pub(super) fn require(holds: bool, otherwise: Rule) -> Result<(), Rule> {
@@ -171,8 +192,8 @@ pub(super) enum Openness {
 
 impl Openness {
     pub(super) fn of(app: &App, channel: &ChannelName) -> Self {
-        if app.centrifuge.is_none() {
-            return if channel.kind() == ChannelKind::Public {
+        if app.centrifugo().is_none() {
+            return if plain_kind(channel) == ChannelKind::Public {
                 Self::WithPast
             } else {
                 Self::Closed

@@ -16,7 +16,7 @@ pub enum Rule {
     #[error("the name does not match the channel_regex of its namespace")]
     NameNotAllowed,
     #[error(
-        "this is the channel of a user; sign in as this user first, or show a token of the app or an issuer for this user; with Centrifuge, only that of an issuer"
+        "this is the channel of a user; sign in as this user first, or show a token of the app or an issuer for this user"
     )]
     UserChannel,
     #[error("the name of this channel reserves it for other users")]
@@ -49,9 +49,11 @@ pub enum Rule {
     UserChannelPast,
     #[error("this channel has no history; its namespace has history_publications = 0")]
     NoHistory,
-    #[error("this channel has no list of members; see presence in its namespace")]
+    #[error(
+        "this channel has no list of members; it needs the prefix presence-, or see presence in its namespace"
+    )]
     NoMembers,
-    #[error("client events are disabled for this app; see its client_events")]
+    #[error("client events are disabled for this app; see its client_events, or --client-events")]
     ClientEventsOff,
     #[error("{}", match .0 {
         ChannelKind::User => "clients cannot publish to users",

@@ -33,7 +33,8 @@ pub(crate) use fetch::Turn;
 #[derive(Debug, Default)]
 pub(crate) struct Presence {
     pub(crate) roster: Roster,
-    /// In place of the roster, if members are only counted.
+    /// In place of the roster, if members are only counted. After a change of that rule, the members
+    /// of both kinds are here until the earlier ones have connected again.
     crowd: Option<Crowd>,
     /// Clients that wait for their welcome.
     entrants: BTreeMap<ConnectionId, Entrant>,
@@ -46,6 +47,8 @@ struct Entrant {
     place: Place,
     /// `None`: the client only watches the members.
     user: Option<User>,
+    /// Whether it gets a sample in place of the list.
+    is_counted: bool,
     /// The position from which the client is a member, by the owner.
     confirmed_at: Option<Position>,
     /// What it has missed, if it resumes.
@@ -69,6 +72,7 @@ impl Presence {
         id: Arc<str>,
         cursor: Option<Position>,
     ) {
+        self.crowd = None;
         self.insert(connection, place, Some(User { id, info: None }), cursor);
     }
 
@@ -132,6 +136,8 @@ impl Presence {
     pub(super) fn lose_roster(&mut self) {
         if self.has_list() {
             self.roster.fetch_again();
+        } else {
+            self.roster = Roster::default();
         }
     }
 
@@ -151,18 +157,17 @@ impl Presence {
             return;
         };
         let view = self.roster.view();
-        let mut listing = match (view, &mut self.crowd) {
-            (Some(view), _) => Listing::Whole(view),
-            (None, Some(crowd)) => match crowd.total {
-                Some(total) => Listing::Sample(crowd, total),
-                None => return,
-            },
-            (None, None) => return,
-        };
+        let total = self.crowd.as_ref().and_then(|crowd| crowd.total);
+        if view.is_none() && total.is_none() {
+            return;
+        }
         self.entrants.retain(|connection, entrant| {
-            if !entrant.is_admitted(position, view, stream) {
-                return true;
-            }
+            let mut listing = match (entrant.is_counted, view, self.crowd.as_mut().zip(total)) {
+                _ if !entrant.is_admitted(position, view, stream) => return true,
+                (false, Some(view), _) => Listing::Whole(view),
+                (true, _, Some((crowd, total))) => Listing::Sample(crowd, total),
+                _ => return true,
+            };
             let missed = match &entrant.returning {
                 None => None,
                 Some(returning) => match returning.missed(stream.window(), position) {
@@ -241,6 +246,7 @@ impl Presence {
         let entrant = Entrant {
             place,
             user,
+            is_counted: !self.has_list(),
             confirmed_at: None,
             returning: cursor.map(Returning::from),
         };
@@ -276,12 +282,12 @@ pub(super) fn apply(
 
 impl Entrant {
     /// Whether its worker has the channel, and it is a member at this position, to which the
-    /// view belongs. Without a view, clients are members at once.
+    /// view belongs. Counted clients are members at once.
     fn is_admitted(&self, position: Position, view: Option<&Arc<Users>>, stream: &Stream) -> bool {
         // The stream may have begun after a branch that has ended the epoch of the confirmation.
         let is_reached = |at: Position| at.offset < position.offset || at == position;
         let is_member = match (&self.user, view) {
-            (Some(user), Some(view)) => {
+            (Some(user), Some(view)) if !self.is_counted => {
                 self.confirmed_at.is_some_and(is_reached) && view.contains(&user.id)
             }
             _ => true,

@@ -83,7 +83,7 @@ impl Beats {
             from: me.clone(),
             cluster: cluster.uuid,
             map_version: cluster.map_version(),
-            namespaces: cluster.namespaces_digest(),
+            namespaces: cluster.tables.digest(),
             connections: 0,
             interest,
         };

@@ -7,10 +7,9 @@ use std::time::Duration;
 use proto::channel::ChannelKey;
 use proto::id::NodeId;
 use proto::message::{Joined, Leave, QueryAnswer, Request};
-use proto::namespace::Namespaces;
 use proto::position::Position;
 use proto::quota::Quota;
-use proto::rules::Source;
+use proto::rules::{RuleBook, Source};
 use proto::shard::ShardId;
 
 use super::channels::Channels;
@@ -33,7 +32,7 @@ const RELEASES_MAX: usize = 64;
 
 pub(super) struct Following<'a> {
     pub(super) context: Context<'a>,
-    pub(super) namespaces: &'a Namespaces,
+    pub(super) book: &'a RuleBook,
     pub(super) channels: &'a mut Channels,
     pub(super) joins: &'a mut Joins,
     pub(super) passes: &'a mut Passes,
@@ -108,7 +107,7 @@ impl Following<'_> {
         key: ChannelKey,
         cursor: Option<Position>,
     ) {
-        let rules = self.namespaces.rules(&key);
+        let rules = self.book.rules(&key);
         let channel = self.address(key);
         let known = self.channels.get(channel.shard, &channel.key);
         let (is_new, is_first) = (known.is_none(), !known.is_some_and(Attachment::is_followed));

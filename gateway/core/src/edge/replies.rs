@@ -59,7 +59,9 @@ impl Edge {
                 Reply::Left { .. } => {}
                 Reply::Map { update, namespaces } => {
                     self.map(now, Some(from), &update, effects);
-                    self.cluster.take_namespaces(&update, namespaces);
+                    if update.cluster == self.cluster.uuid {
+                        self.cluster.tables.receive(&from.id, namespaces);
+                    }
                 }
                 Reply::Restate { shard, fence } => self.restate(now, shard, fence, effects),
                 Reply::Inspected { id, answer } => {

@@ -10,11 +10,10 @@ use std::{fmt, io};
 use bytes::Bytes;
 use proto::channel::{ChannelKey, ChannelName};
 use proto::content::Content;
-use proto::namespace::Namespaces;
 use proto::outcome::Operation;
 use proto::position::Position;
 use proto::presence::User;
-use proto::rules::ChannelRules;
+use proto::rules::{ChannelRules, RuleBook};
 use proto::time::Timestamp;
 
 use super::{Close, Encoded, Encoding, Note, Opaque, RequestId, SharedFrame};
@@ -38,7 +37,7 @@ pub struct Context<'a> {
     /// The subscriptions of the client. Those of this call are not among them yet.
     pub subscriptions: &'a dyn Subscriptions,
     pub(crate) activity_timeout: Duration,
-    pub(crate) namespaces: &'a Namespaces,
+    pub(crate) book: &'a RuleBook,
     /// Whether input waits, so that a pong may be unread.
     pub has_held_input: bool,
     /// Whether the connection has room for a call of a proxy. If not, a command that needs one has waited in vain.
@@ -285,7 +284,7 @@ impl Context<'_> {
 
     /// The client for a decision about access, before its credentials are added.
     pub fn caller<'c>(&'c self, principal: Principal<'c>) -> Caller<'c> {
-        Caller::new(self.connection.app(), self.namespaces, principal)
+        Caller::new(self.connection.app(), self.book, principal)
     }
 
     /// Reserves bytes that the client has chosen, and that the session keeps. `false`: there is no room.
@@ -313,7 +312,7 @@ impl Context<'_> {
 
     /// The rules of a channel in the client's app.
     pub fn rules(&self, channel: &ChannelName) -> ChannelRules<'_> {
-        self.namespaces.rules(&self.connection.key(channel.clone()))
+        self.book.rules(&self.connection.key(channel.clone()))
     }
 
     /// Whether the client has subscribed to a channel.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use proto::app::App;
 use proto::channel::ChannelKey;
-use proto::namespace::Namespaces;
+use proto::rules::RuleBook;
 use proto::time::Timestamp;
 
 use super::{Action, Context, Frame, Session, Subscriptions};
@@ -21,7 +21,7 @@ pub(super) struct Harness {
     pub(super) output: Output,
     pub(super) subscriptions: Channels,
     pub(super) now: Timestamp,
-    pub(super) namespaces: Namespaces,
+    pub(super) book: RuleBook,
     kept: usize,
 }
 
@@ -58,7 +58,7 @@ impl Harness {
             connection: Connection::new(id, Arc::new(app), &Limits::default(), now),
             output: Output::new(false, now),
             subscriptions: Channels(0),
-            namespaces: Namespaces::default(),
+            book: RuleBook::default(),
             kept: 0,
             now,
         };
@@ -77,7 +77,7 @@ impl Harness {
             limits: &Limits::default(),
             subscriptions: &self.subscriptions,
             activity_timeout: Duration::from_secs(120),
-            namespaces: &self.namespaces,
+            book: &self.book,
             has_held_input: false,
             may_call_proxy: true,
             answer_room: usize::MAX,

@@ -10,7 +10,8 @@
 //! a block on as an empty message. So `retry` and comments stand before a block, or alone, and have
 //! no blank line of their own.
 //!
-//! Channel names have the [basic alphabet](proto::channel::Alphabet::Basic). Clients receive a
+//! Channel names have the [basic alphabet](proto::channel::Alphabet::Basic), unless a backend signs
+//! the request. Clients receive a
 //! binary payload as base64, and no tags.
 
 use std::borrow::Cow;

@@ -29,7 +29,7 @@ const OF_SUBSCRIPTION: &[&str] = &[
     "override",
 ];
 
-/// The keys for a token. `None`: it comes from an issuer of the app.
+/// The keys for a token. `None`: it comes from the app or one of its issuers.
 pub(super) fn keys<'a>(
     purpose: Purpose,
     app: &'a App,
@@ -37,6 +37,13 @@ pub(super) fn keys<'a>(
 ) -> Result<Option<&'a TokenKeys>, Error> {
     let no_keys = Error::Malformed("cannot be verified, because the app has no key for it");
     let keys = match (&app.centrifuge, purpose) {
+        (Some(settings), _) if settings.is_plain() => return Ok(None),
+        (Some(settings), _) if jwt.is_own && settings.accepts_app_credentials() => return Ok(None),
+        (Some(_), _) if jwt.is_own => {
+            return Err(Error::Malformed(
+                "is one of the app, not one for Centrifuge; see app_tokens in [apps.centrifuge]",
+            ));
+        }
         (Some(settings), Purpose::Subscription) => &settings.subscription_tokens,
         (Some(settings), _) => &settings.tokens,
         (None, _) => return Err(no_keys),

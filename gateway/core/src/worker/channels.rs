@@ -7,11 +7,10 @@ use std::sync::Arc;
 use proto::app::App;
 use proto::channel::ChannelKey;
 use proto::error::ErrorCode;
-use proto::namespace::Namespaces;
 use proto::outcome::Operation;
 use proto::position::{Gap, Position};
 use proto::presence::User;
-use proto::rules::{ChannelRules, Source};
+use proto::rules::{ChannelRules, RuleBook, Source};
 
 use super::beginnings::{Beginning, Beginnings, Past};
 use super::client::OpenClient;
@@ -33,7 +32,7 @@ pub(super) struct Channels {
     pub(super) hub: Hub,
     pub(super) fanout: Fanout,
     pub(super) counting: Counting,
-    namespaces: Namespaces,
+    pub(super) book: Arc<RuleBook>,
     /// What the edge does not know yet. Bounded by the channels.
     follows: BTreeMap<ChannelKey, PendingFollow>,
     pub(super) beginnings: Beginnings,
@@ -53,12 +52,12 @@ enum PendingFollow {
 }
 
 impl Channels {
-    pub(super) fn new(namespaces: Namespaces) -> Self {
+    pub(super) fn new(book: Arc<RuleBook>) -> Self {
         Self {
             hub: Hub::default(),
             fanout: Fanout::default(),
             counting: Counting::default(),
-            namespaces,
+            book,
             follows: BTreeMap::new(),
             beginnings: Beginnings::default(),
             misses: CacheMisses::default(),
@@ -66,7 +65,7 @@ impl Channels {
     }
 
     pub(super) fn rules(&self, key: &ChannelKey) -> ChannelRules<'_> {
-        self.namespaces.rules(key)
+        self.book.rules(key)
     }
 
     pub(super) fn subscribe<S: io::Write>(
@@ -144,7 +143,7 @@ impl Channels {
             },
         };
         let subscribed = self.insert(index, &key, wish);
-        let rules = self.namespaces.rules(&key);
+        let rules = self.book.rules(&key);
         self.counting.touch(open.connection.app(), &key, &rules);
         if let Subscribed::Already(position) = subscribed {
             // The first request of a pending subscription is still to be answered.
@@ -202,7 +201,7 @@ impl Channels {
     ) {
         if let Some(connection) = clients.connection(index) {
             self.counting
-                .touch(connection.app(), key, &self.namespaces.rules(key));
+                .touch(connection.app(), key, &self.book.rules(key));
         }
         self.beginnings.take(index, &key.channel);
         let is_by_client = !self.observe_stop(clients, index, key, None);
@@ -273,7 +272,7 @@ impl Channels {
     /// The number of subscribers may have changed in all channels of a client.
     pub(super) fn recount(&mut self, index: ConnectionIndex, app: &App) {
         for (key, _) in self.hub.channels_of(index) {
-            self.counting.touch(app, key, &self.namespaces.rules(key));
+            self.counting.touch(app, key, &self.book.rules(key));
         }
     }
 

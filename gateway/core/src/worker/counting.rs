@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, HashMap};
 
 use proto::app::App;
-use proto::app::centrifuge::Api;
 use proto::channel::ChannelKey;
 use proto::namespace::Presence;
 use proto::rules::ChannelRules;
 
+use crate::access::is_listed;
 use crate::broadcast::{Broadcast, Content};
 use crate::edge;
 use crate::hub::Hub;
@@ -26,13 +26,6 @@ pub(super) struct Counting {
 /// Whether the subscribers of a channel are counted for its clients.
 pub(super) fn is_counted(app: &App, rules: &ChannelRules<'_>) -> bool {
     app.subscription_count && !rules.is_of_user() || rules.presence == Some(Presence::Count)
-}
-
-/// Whether the backend can list the channels of an app with their subscribers, whatever clients get.
-pub(super) fn is_listed(app: &App) -> bool {
-    app.centrifuge
-        .as_ref()
-        .is_some_and(|own| own.api != Api::Off)
 }
 
 impl Counting {

@@ -9,9 +9,9 @@ use proto::channel::ChannelKey;
 use proto::error::ErrorCode;
 use proto::id::{AppId, ConnectionId, GatewayRef};
 use proto::message::Read;
-use proto::namespace::Namespaces;
 use proto::outcome::{Operation, Outcome};
 use proto::position::GapReason;
+use proto::rules::RuleBook;
 use proto::shard::{Fence, ShardId};
 use proto::time::{Timestamp, UnixTime};
 
@@ -42,8 +42,8 @@ pub struct Config {
     pub outbox_age_max: Duration,
     /// Bytes that may wait for all clients of this worker.
     pub budget_bytes: usize,
-    /// The rules of channels.
-    pub namespaces: Namespaces,
+    /// The rules of channels, until [`Input::Rules`].
+    pub book: Arc<RuleBook>,
 }
 
 /// A connection that begins.
@@ -88,6 +88,8 @@ pub enum Input {
     Rewound(Rewinder, Result<Arc<Rewound>, ErrorCode>),
     /// Something that the shell of a protocol tells all its sessions.
     Announcement(Opaque),
+    /// The rules of channels have changed.
+    Rules(Arc<RuleBook>),
     /// Move this many clients to other gateways, if there are so many that can be moved.
     Move(usize, Arc<MoveOrder>),
 }
@@ -281,12 +283,12 @@ impl Input {
     /// which its publications arrive.
     pub fn from_step(
         now: Timestamp,
-        namespaces: &Namespaces,
+        book: &RuleBook,
         key: ChannelKey,
         step: Step,
         origin: impl FnOnce(&ChannelKey) -> (ShardId, Fence),
     ) -> Self {
-        let rules = namespaces.rules(&key);
+        let rules = book.rules(&key);
         let broadcast = match step {
             Step::Deliver {
                 epoch, publication, ..

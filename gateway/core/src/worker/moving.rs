@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use proto::app::App;
 use proto::id::AppId;
-use proto::namespace::{ClientHistory, HistoryLimits, Namespaces};
+use proto::namespace::{ClientHistory, HistoryLimits};
+use proto::rules::RuleBook;
 use proto::time::Timestamp;
 
 use super::Count;
@@ -37,8 +38,6 @@ pub struct MoveOrder {
     pub settings: Settings,
     /// Clients that have connected since then stay.
     pub connected_before: Timestamp,
-    /// The namespaces of the nodes, which keep the histories.
-    pub namespaces: Namespaces,
     /// The connections of each app that count against its limit.
     pub connections_of_apps: BTreeMap<AppId, u32>,
 }
@@ -101,16 +100,10 @@ impl Traffic {
 
     /// Whether a client misses nothing if it reconnects now. One without channels has not shown
     /// that it resumes.
-    fn can_resume(
-        &self,
-        hub: &Hub,
-        index: ConnectionIndex,
-        order: &MoveOrder,
-        of_gateway: &Namespaces,
-    ) -> bool {
+    fn can_resume(&self, hub: &Hub, index: ConnectionIndex, book: &RuleBook) -> bool {
         let fits = |(channel, key)| {
-            of_gateway.rules(key).client_history == ClientHistory::All
-                && self.fits(channel, order.namespaces.rules(key).history)
+            book.rules(key).client_history == ClientHistory::All
+                && book.histories(key).all(|kept| self.fits(channel, kept))
         };
         hub.subscriptions_of(index) > 0
             && hub
@@ -155,7 +148,7 @@ impl Moving {
         let candidates = |resumes: bool| {
             let matching = all.iter_open().filter(move |(index, client)| {
                 let misses_nothing = client.open().is_some_and(|open| open.session.resumes())
-                    && traffic.can_resume(hub, *index, order, &all.config.namespaces);
+                    && traffic.can_resume(hub, *index, &all.config.book);
                 misses_nothing == resumes && order.can_reconnect(client, now)
             });
             matching.map(move |(index, _)| (index, resumes))

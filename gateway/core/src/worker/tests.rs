@@ -25,6 +25,7 @@ mod evidence;
 mod moving;
 mod panics;
 mod readers;
+mod rules;
 mod users;
 
 pub(crate) const NOW: Timestamp = Timestamp(5_000_000);
@@ -104,7 +105,7 @@ impl Bench {
             outbox_bytes_max: 2_000,
             outbox_age_max: Duration::from_secs(20),
             budget_bytes,
-            namespaces: Namespaces::new(vec![namespace]),
+            book: Arc::new(Namespaces::new(vec![namespace]).into()),
         };
         Self {
             worker: Worker::new(WorkerId(0), config, NOW),
@@ -231,13 +232,7 @@ impl Bench {
 
     fn step_of(&mut self, key: ChannelKey, step: Step) {
         let origin = |_: &ChannelKey| (ShardId(0), Fence(1));
-        let input = Input::from_step(
-            NOW,
-            &self.worker.clients.config.namespaces,
-            key,
-            step,
-            origin,
-        );
+        let input = Input::from_step(NOW, &self.worker.clients.config.book, key, step, origin);
         self.worker.handle(NOW, input, &mut self.effects);
     }
 
@@ -285,10 +280,10 @@ pub(crate) fn app() -> App {
 
 /// The right of a client whose backend has agreed.
 pub(crate) fn allowed(channel: &str) -> Authorization<Subscribe> {
-    let (app, namespaces) = (app(), Namespaces::default());
+    let (app, book) = (app(), Default::default());
     let caller = Caller {
         proof: Proof::Approval,
-        ..Caller::new(&app, &namespaces, Principal::Client)
+        ..Caller::new(&app, &book, Principal::Client)
     };
     caller.require(&channel.parse().unwrap()).unwrap()
 }

@@ -1,8 +1,8 @@
-//! The server API: `POST /api/METHOD`, and the older `POST /api`.
+//! The server API: `POST …/api/METHOD`, and the older `POST …/api`.
 
+mod credentials;
 mod replies;
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::sync::Arc;
@@ -10,7 +10,6 @@ use std::sync::atomic::Ordering;
 
 use axum::body::{Body, HttpBody};
 use axum::extract::{Path, Request, State};
-use axum::http::header::AUTHORIZATION;
 use axum::http::request::Parts;
 use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
@@ -18,19 +17,19 @@ use bytes::Bytes;
 use gateway_core::protocol::centrifuge::api::{self, Batch, Call, Invalid, Line, Message};
 use gateway_core::protocol::centrifuge::{Order, Refusal};
 use proto::app::App;
-use proto::app::centrifuge::{self, Settings};
+use proto::app::centrifuge::Settings;
 use proto::error::ErrorCode;
 use proto::format::Format;
 use proto::outcome::Operation;
 use proto::position::Position;
+use proto::rules::RuleBook;
 use serde::Serialize;
 use serde_json::json;
-use subtle::ConstantTimeEq;
 
 use self::replies::Replies;
 use super::codes::error;
 use super::messages::Error;
-use super::{Route, Shell, app_of, check_format, named_app, owners};
+use super::{AppPath, Route, Shell, app_of, check_format, named_app, owners};
 use crate::answers::{self, AnswerRoom, AnswerSink};
 use crate::body::{RequestBody, read_body};
 use crate::context::{Context, Slot};
@@ -39,7 +38,6 @@ use crate::core::work::Party;
 use crate::metrics::{PublishCount, Source};
 use crate::problem::{Problem, refused};
 use crate::publishing::{check_rate, only_channel};
-use crate::request::parameter;
 
 /// Most bytes of a request. Batches and broadcasts have no other bound.
 const BODY_BYTES_MAX: usize = 16 * 1_024 * 1_024;
@@ -50,32 +48,39 @@ const ANSWER_BYTES: usize = 72;
 /// The app and the method that a path names.
 #[derive(Clone, Copy)]
 pub(super) struct Target<'a> {
-    key: Option<&'a str>,
+    app: AppPath<'a>,
     method: Option<&'a str>,
 }
 
 impl<'a> Target<'a> {
     /// `None`: the path is not of this API, or needs decoding.
     pub(super) fn of(path: &'a str) -> Option<Self> {
-        let (key, rest) = match path.strip_prefix("/app/") {
-            Some(rest) => rest.split_once('/').map(|(key, rest)| (Some(key), rest))?,
-            None => (None, path.strip_prefix('/')?),
+        let is_plain = |part: &str| !part.is_empty() && !part.contains(['%', '/']);
+        let after = |start| {
+            let (name, rest) = path.strip_prefix(start)?.split_once('/')?;
+            is_plain(name).then_some((name, rest))
+        };
+        let (app, rest) = match (after("/app/"), after("/apps/")) {
+            (Some((key, rest)), _) => (AppPath::Key(key), rest),
+            (_, Some((id, rest))) => (AppPath::Id(id), rest),
+            _ => (AppPath::Bare, path.strip_prefix('/')?),
         };
         let method = match rest.strip_prefix("api")? {
             "" => None,
             rest => Some(rest.strip_prefix('/')?),
         };
-        let is_plain = |part: &str| !part.is_empty() && !part.contains(['%', '/']);
-        (key.is_none_or(is_plain) && method.is_none_or(is_plain)).then_some(Self { key, method })
+        method.is_none_or(is_plain).then_some(Self { app, method })
     }
 
     /// The template of its route.
     pub(super) fn route(self) -> &'static str {
-        match (self.key, self.method) {
-            (None, None) => "/api",
-            (None, Some(_)) => "/api/{method}",
-            (Some(_), None) => "/app/{key}/api",
-            (Some(_), Some(_)) => "/app/{key}/api/{method}",
+        match (self.app, self.method) {
+            (AppPath::Bare, None) => "/api",
+            (AppPath::Bare, Some(_)) => "/api/{method}",
+            (AppPath::Key(_), None) => "/app/{key}/api",
+            (AppPath::Key(_), Some(_)) => "/app/{key}/api/{method}",
+            (AppPath::Id(_), None) => "/apps/{id}/api",
+            (AppPath::Id(_), Some(_)) => "/apps/{id}/api/{method}",
         }
     }
 }
@@ -84,6 +89,7 @@ impl<'a> Target<'a> {
 struct Api {
     shell: Arc<Shell>,
     app: Arc<App>,
+    book: Arc<RuleBook>,
     /// A batch or a broadcast is one publish in the metrics, as in Pusher's API.
     count: Arc<PublishCount>,
 }
@@ -95,7 +101,7 @@ pub(super) async fn route(
 ) -> Response {
     let (head, body) = request.into_parts();
     let target = Target {
-        key: route.key.as_deref(),
+        app: route.app_path(),
         method: route.method.as_deref(),
     };
     handle(shell, target, &head, body, None).await
@@ -110,19 +116,20 @@ pub(super) async fn handle(
     slot: Option<&Slot>,
 ) -> Response {
     let context = &shell.context;
-    let answered = match app_of(context, target.key, head) {
+    let answered = match app_of(context, target.app, head) {
         Ok((app, settings)) => {
             let api = Api {
                 shell: Arc::clone(&shell),
                 app,
+                book: context.book(),
                 count: PublishCount::new(&context.metrics, Source::Http),
             };
-            api.answer(target.method, &settings, head, &mut body).await
+            api.answer(target, &settings, head, &mut body).await
         }
         Err(problem) => Err(problem),
     };
     answered.unwrap_or_else(|problem| {
-        let (app, mut head) = (named_app(context, target.key), head.clone());
+        let (app, mut head) = (named_app(context, target.app), head.clone());
         if let Some(slot) = slot {
             head.extensions.insert(slot.clone());
         }
@@ -140,16 +147,16 @@ pub(super) async fn handle(
 impl Api {
     async fn answer(
         self,
-        method: Option<&str>,
+        Target { app, method }: Target<'_>,
         settings: &Settings,
         head: &Parts,
         body: &mut Body,
     ) -> Result<Response, Problem> {
-        self.authenticate(settings, head)?;
+        credentials::check(self.context(), (&self.app, settings), app, head)?;
         if head.method != Method::POST {
             return Err(Problem::method_not_allowed("POST"));
         }
-        check_format(self.context())?;
+        check_format(self.context(), settings)?;
         self.context().admit_request(&self.app, Party::Backend)?;
         let reservation = self
             .context()
@@ -198,40 +205,6 @@ impl Api {
             true => (status(&refusal), answers::json(text(&refusal))).into_response(),
             false => answers::json(format!(r#"{{"error":{}}}"#, text(&refusal))),
         })
-    }
-
-    fn authenticate(&self, settings: &Settings, head: &Parts) -> Result<(), Problem> {
-        let header = |name| head.headers.get(name).and_then(|value| value.to_str().ok());
-        let in_scheme = header(AUTHORIZATION.as_str())
-            .and_then(|value| value.split_once(' '))
-            .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("apikey"));
-        let shown = header("x-api-key")
-            .or(in_scheme.map(|(_, key)| key.trim()))
-            .map(Cow::Borrowed)
-            .or_else(|| parameter(&head.uri, "api_key").map(Cow::Owned));
-        let (reason, code, message) = match (shown, &settings.api) {
-            (_, centrifuge::Api::Open) => return Ok(()),
-            (Some(shown), centrifuge::Api::WithKey(key)) if is_key(&shown, key.expose()) => {
-                return Ok(());
-            }
-            (_, centrifuge::Api::Off) => (
-                "missing",
-                ErrorCode::MissingSignature,
-                "this app has no api_key, so its server API is off",
-            ),
-            (None, _) => (
-                "missing",
-                ErrorCode::MissingSignature,
-                "send the api_key in the header X-API-Key",
-            ),
-            _ => (
-                "bad_signature",
-                ErrorCode::BadSignature,
-                "this is not the api_key of the app",
-            ),
-        };
-        self.context().metrics.count_auth_failure(reason);
-        Err(Problem::new(code, message))
     }
 
     /// Performs all commands, also after an error.
@@ -310,7 +283,7 @@ impl Api {
     }
 
     fn caller(&self) -> Caller<'_> {
-        self.context().caller(&self.app, Principal::ApiKey)
+        Caller::new(&self.app, &self.book, Principal::ApiKey)
     }
 
     fn context(&self) -> &Context {
@@ -321,13 +294,13 @@ impl Api {
         if !answers::is_large(request.len()) {
             return api::call(method, request, self.caller());
         }
-        let (shell, app) = (Arc::clone(&self.shell), Arc::clone(&self.app));
+        let (book, app) = (Arc::clone(&self.book), Arc::clone(&self.app));
         let (method, request) = (method.to_owned(), request.to_owned());
         answers::compute(request.len(), move || {
             api::call(
                 &method,
                 &request,
-                shell.context.caller(&app, Principal::ApiKey),
+                Caller::new(&app, &book, Principal::ApiKey),
             )
         })
         .await
@@ -449,11 +422,7 @@ impl Api {
 
     /// Whether a history keeps the message. Only then is its position shown.
     fn is_kept(&self, message: &Message) -> bool {
-        let rules = self
-            .context()
-            .config
-            .namespaces
-            .rules(message.authorization.key());
+        let rules = self.book.rules(message.authorization.key());
         rules.history.publications > 0 && !message.content.keeping().is_transient
     }
 
@@ -485,17 +454,6 @@ impl Api {
             "uptime": context.started.elapsed().as_secs(),
         }] })
     }
-}
-
-/// The time of the comparison depends only on the length of `shown`, and so says nothing about the key.
-fn is_key(shown: &str, key: &str) -> bool {
-    let pairs = shown.bytes().zip(key.bytes().cycle());
-    let is_as_long = shown.len().ct_eq(&key.len());
-    pairs
-        .fold(is_as_long, |is_equal, (one, other)| {
-            is_equal & one.ct_eq(&other)
-        })
-        .into()
 }
 
 fn operation(method: &str) -> Operation {
@@ -533,19 +491,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_whole_key_is_accepted() {
-        assert!(is_key("abc", "abc"));
-        for shown in ["", "ab", "abcabc", "abd", "xbc"] {
-            assert!(!is_key(shown, "abc"), "{shown}");
-        }
-    }
-
-    #[test]
     fn only_plain_paths_of_the_api_bypass_the_router() {
-        let of = |path| Target::of(path).map(|target| (target.key, target.method));
-        assert_eq!(of("/api"), Some((None, None)));
-        assert_eq!(of("/api/publish"), Some((None, Some("publish"))));
-        assert_eq!(of("/app/k/api/batch"), Some((Some("k"), Some("batch"))));
+        let of = |path| Target::of(path).map(|target| (target.route(), target.method));
+        assert_eq!(of("/api"), Some(("/api", None)));
+        assert_eq!(of("/api/publish"), Some(("/api/{method}", Some("publish"))));
+        assert_eq!(
+            of("/app/k/api/batch"),
+            Some(("/app/{key}/api/{method}", Some("batch")))
+        );
+        assert_eq!(of("/apps/1/api"), Some(("/apps/{id}/api", None)));
         for path in [
             "/api/",
             "/apix",
@@ -554,7 +508,7 @@ mod tests {
             "/app//api",
             "/app/%6b/api",
             "/app/api",
-            "/apps/k/api",
+            "/apps/1/events",
         ] {
             assert_eq!(of(path), None, "{path}");
         }

@@ -16,6 +16,7 @@ use hyper::body::Body as _;
 use proto::app::App;
 use proto::app::centrifuge::{ORIGINS_NOT_LISTED, Settings, is_credential};
 use proto::error::ErrorCode;
+use proto::format::Format;
 use proto::outcome::Operation;
 use proto::time::{Timestamp, UnixTime};
 
@@ -25,7 +26,7 @@ use crate::admission::Denial;
 use crate::body::read_body;
 use crate::connect::{Attempt, RefusalCause, event_source, websocket};
 use crate::context::Context;
-use crate::core::access::Authorization;
+use crate::core::access::{Authorization, HASHED_SESSION};
 use crate::core::address::Origin;
 use crate::core::limits::Limiter;
 use crate::core::rebalance::Retry;
@@ -69,12 +70,17 @@ pub(super) async fn connect(
         || is_named("cf_protocol")
         || has_octets(&head);
     let form = Form::of(route.transport.as_deref().unwrap_or_default(), is_protobuf);
-    let (form, app, settings) = match (form, app_of(&context, route.key.as_deref(), &head)) {
+    let (form, app, settings) = match (form, app_of(&context, route.app_path(), &head)) {
         (Some(form), Ok((app, settings))) => (form, app, settings),
-        (_, Err(problem)) if route.key.is_some() => {
+        // The reason of a close is all that a page learns.
+        (Some(_), Err(_)) if route.key.is_none() && is_websocket => {
+            let why = "there is no WebSocket here; Centrifuge is at /app/KEY/connection/websocket, or set bare_paths";
+            return pusher::refuse_websocket(context, Request::from_parts(head, body), why).await;
+        }
+        (_, Err(problem)) if route.key.is_some() || form.is_some() => {
             context.refuse(
                 Operation::Connect,
-                named_app(&context, route.key.as_deref()).as_deref(),
+                named_app(&context, route.app_path()).as_deref(),
                 Some(&head),
                 &problem,
             );
@@ -137,7 +143,7 @@ fn opening(
     form: Form,
     body: Option<Bytes>,
 ) -> Result<Opening, Problem> {
-    check_format(&attempt.context)?;
+    check_format(&attempt.context, settings)?;
     let request = &attempt.request;
     // Cookies can authorise a connection here, so a foreign page must not even open one.
     if let Err(problem) = attempt.check_app(app)
@@ -175,7 +181,7 @@ fn opening(
     }
     if form.is_emulated() || form.is_unidirectional() {
         opening.connect = body.or_else(|| parameter(&request.uri, "cf_connect").map(Into::into));
-        opening.session = new_session(app)?;
+        opening.session = new_session(app, *attempt.context.format.borrow())?;
         opening.node = attempt.context.config.gateway.id.to_string();
     }
     if opening.connect.is_none() && form.transport() == Transport::Stream {
@@ -258,7 +264,7 @@ pub(super) async fn emulate(
 ) -> Response {
     let context = &shell.context;
     let (head, body) = request.into_parts();
-    let app = match app_of(context, route.key.as_deref(), &head) {
+    let app = match app_of(context, route.app_path(), &head) {
         Ok((app, _)) => app,
         Err(problem) => return refused(problem, !body.is_end_stream()),
     };
@@ -340,7 +346,7 @@ fn has_octets(request: &Parts) -> bool {
         .is_some_and(|kind| kind == OCTETS)
 }
 
-fn new_session(app: &App) -> Result<String, Problem> {
+fn new_session(app: &App, format: Format) -> Result<String, Problem> {
     let mut random = [0; SESSION_HALF];
     proto::random::fill(&mut random)
         .map_err(|_| Problem::new(ErrorCode::Unavailable, "the system has no random numbers"))?;
@@ -349,11 +355,17 @@ fn new_session(app: &App) -> Result<String, Problem> {
         .chain_update(random)
         .finalize()
         .into_bytes();
-    Ok(hex::encode([&random, &proof[..SESSION_HALF]].concat()))
+    let mark = if format >= Format::Three {
+        HASHED_SESSION
+    } else {
+        ""
+    };
+    Ok(mark.to_owned() + &hex::encode([&random, &proof[..SESSION_HALF]].concat()))
 }
 
 fn is_session(app: &App, session: &str) -> bool {
-    let bytes = hex::decode(session).unwrap_or_default();
+    let bytes =
+        hex::decode(session.strip_prefix(HASHED_SESSION).unwrap_or(session)).unwrap_or_default();
     let parts = bytes
         .split_at_checked(SESSION_HALF)
         .filter(|(_, proof)| proof.len() == SESSION_HALF);

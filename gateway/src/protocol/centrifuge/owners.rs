@@ -219,7 +219,9 @@ pub(super) async fn presence_stats(
 /// A channel in the list of the server API.
 #[derive(serde::Serialize)]
 pub(super) struct Occupancy {
-    num_clients: u32,
+    /// `None`: the app does not count subscribers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    num_clients: Option<u32>,
 }
 
 /// The occupied channels that match a pattern, each with its subscribers.
@@ -229,6 +231,11 @@ pub(super) async fn channels(
     pattern: &str,
     room: &mut AnswerRoom,
 ) -> Result<BTreeMap<ChannelName, Occupancy>, Refusal> {
+    let is_counted = app.subscription_count || crate::core::access::is_listed(app);
+    if is_counted {
+        let rule = "num_clients needs subscription_count = true for the app";
+        app.note_leniency("the method channels with num_clients", rule);
+    }
     let prefix = pattern.split('*').next().unwrap_or_default();
     let of_shard = |shard| {
         listing::of_shard(
@@ -254,11 +261,11 @@ pub(super) async fn channels(
             (
                 channel.name,
                 Occupancy {
-                    num_clients: channel.subscribers.max(channel.users),
+                    num_clients: is_counted.then(|| channel.subscribers.max(channel.users)),
                 },
             )
         });
-        all.extend(counted.filter(|(_, occupancy)| occupancy.num_clients > 0));
+        all.extend(counted.filter(|(_, occupancy)| occupancy.num_clients != Some(0)));
     }
     Ok(all)
 }

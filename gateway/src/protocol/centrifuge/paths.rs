@@ -1,10 +1,31 @@
-//! The paths that an app has moved, and the paths of the server API.
+//! The paths that an app has moved, the paths of the server API, and the paths that are off.
 
 use axum::http::Uri;
-use proto::app::centrifuge::{API_PATH, Settings};
+use axum::http::request::Parts;
+use proto::app::App;
+use proto::app::centrifuge::{API_PATH, PATHS, Settings};
+use proto::error::ErrorCode;
 
 use crate::context::Context;
-use crate::problem::Problem;
+use crate::problem::{Problem, shown_path};
+use crate::request::is_keyed_post;
+
+/// The remedy for a request to a path without an app.
+pub(super) const WITH_APP: &str = "Centrifuge clients use /app/KEY/connection/websocket and /app/KEY/emulation, and backends /apps/ID/api; or set bare_paths = true for the app";
+
+/// The error for a path without `/app/KEY`, if no app has those.
+pub(super) fn without_app(request: &Parts) -> Problem {
+    let path = request.uri.path();
+    let is_meant = match is_of_api(path) {
+        true => is_keyed_post(request),
+        false => PATHS.contains(&path),
+    };
+    let why = format!("there is nothing at {}; {WITH_APP}", shown_path(path));
+    match is_meant {
+        true => Problem::not_served(None, &why),
+        false => Problem::new(ErrorCode::UnknownRoute, why),
+    }
+}
 
 /// Gives a request for a moved path the usual one.
 ///
@@ -12,10 +33,8 @@ use crate::problem::Problem;
 /// It asks for the usual one itself. A proxy in front may guard only the other.
 pub(super) fn restore(context: &Context, uri: &mut Uri) -> Result<(), Problem> {
     let apps = context.apps();
-    let Some(settings) = apps
-        .of_bare_paths()
-        .and_then(|app| app.centrifuge.as_deref())
-    else {
+    let app = apps.of_bare_paths().map(AsRef::as_ref);
+    let Some(settings) = app.and_then(App::centrifugo) else {
         return Ok(());
     };
     let unknown = || Problem::unknown_route(uri.path());
@@ -29,7 +48,10 @@ pub(super) fn restore(context: &Context, uri: &mut Uri) -> Result<(), Problem> {
         .iter()
         .any(|(usual, _)| rest_of(uri.path(), usual, usual).is_some())
     {
-        return Err(unknown());
+        return Err(Problem::not_served(
+            app,
+            "the setting paths in [apps.centrifuge] has moved this path",
+        ));
     }
     Ok(())
 }
@@ -38,6 +60,7 @@ pub(super) fn restore(context: &Context, uri: &mut Uri) -> Result<(), Problem> {
 pub(super) fn is_of_api(path: &str) -> bool {
     let after_key = path
         .strip_prefix("/app/")
+        .or_else(|| path.strip_prefix("/apps/"))
         .and_then(|rest| rest.find('/').map(|at| &rest[at..]));
     rest_of(after_key.unwrap_or(path), API_PATH, API_PATH).is_some()
 }

@@ -4,7 +4,7 @@ use axum::Router;
 
 use crate::context::Context;
 
-mod access;
+pub(super) mod access;
 mod channel;
 pub(super) mod events;
 mod history;

@@ -24,7 +24,7 @@ use super::api::events;
 use super::{health, refuse_path};
 use crate::body::read_body;
 use crate::context::Context;
-use crate::core::access::Principal;
+use crate::core::access::{Caller, Principal};
 use crate::core::token;
 use crate::core::work::Party;
 use crate::metrics::{PublishCount, Source};
@@ -122,6 +122,7 @@ async fn app(State(context): State<Context>, request: Request) -> Response {
         id: &'a str,
         dashboard: Option<String>,
         centrifuge: bool,
+        app_tokens: bool,
     }
     if request.method() != Method::GET {
         return Problem::method_not_allowed("GET").into_response();
@@ -131,6 +132,10 @@ async fn app(State(context): State<Context>, request: Request) -> Response {
             key: &app.key,
             id: app.id.as_str(),
             centrifuge: app.centrifuge.is_some(),
+            app_tokens: app
+                .centrifuge
+                .as_ref()
+                .is_some_and(|own| own.accepts_app_credentials()),
             dashboard: context.config.playground.map(|at| format!("http://{at}/")),
         })
         .into_response(),
@@ -163,7 +168,8 @@ async fn try_publish(
     let event = event::parse(body.text(), app)
         .map_err(|invalid| Problem::new(invalid.code, invalid.message))?;
     // The page of `dunlin dev` stands for the backend.
-    let caller = context.caller(app, Principal::Backend);
+    let book = context.book();
+    let caller = Caller::new(app, &book, Principal::Backend);
     let orders = events::orders(context, caller, &event).await?;
     let receipt = publish_unlimited(context, Party::Backend, orders, count).await;
     events::copies(&receipt, false).map(drop)

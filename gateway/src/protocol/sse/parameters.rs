@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use axum::http::{HeaderMap, Uri};
 use proto::app::Bounds;
-use proto::channel::ChannelName;
+use proto::channel::{Alphabet, ChannelName};
 use proto::error::ErrorCode;
 use proto::position::Position;
 
@@ -66,7 +66,7 @@ fn newest_cursor(ids: &[Cow<'_, str>], channels: usize) -> Result<Vec<Option<Pos
 pub(super) fn stream_parameters(
     uri: &Uri,
     headers: &HeaderMap,
-    bounds: &Bounds,
+    (bounds, alphabet): (&Bounds, Alphabet),
 ) -> Result<Stream, (ErrorCode, String)> {
     let bad = |message: String| (ErrorCode::BadRequest, message);
     let mut last_event_ids: Vec<Cow<'_, str>> = Vec::new();
@@ -76,7 +76,7 @@ pub(super) fn stream_parameters(
         match &*name {
             "channel" => {
                 let channel = bounds
-                    .channel(&value)
+                    .channel_in(alphabet, &value)
                     .map_err(|error| bad(format!("channel {value:?}: {error}")))?;
                 channels.push(channel);
             }
@@ -122,12 +122,16 @@ mod tests {
 
     fn parameters(query: &str) -> Result<(Vec<String>, bool), ErrorCode> {
         let uri: Uri = format!("/app/k/sse?{query}").parse().unwrap();
-        stream_parameters(&uri, &HeaderMap::new(), &Bounds::default())
-            .map(|stream| {
-                let channels = stream.channels.iter().map(ToString::to_string);
-                (channels.collect(), stream.envelope)
-            })
-            .map_err(|(code, _)| code)
+        stream_parameters(
+            &uri,
+            &HeaderMap::new(),
+            (&Bounds::default(), Alphabet::Basic),
+        )
+        .map(|stream| {
+            let channels = stream.channels.iter().map(ToString::to_string);
+            (channels.collect(), stream.envelope)
+        })
+        .map_err(|(code, _)| code)
     }
 
     #[test]
@@ -138,8 +142,8 @@ mod tests {
             if let Some(header) = header {
                 headers.insert("last-event-id", header.parse().unwrap());
             }
-            let stream =
-                stream_parameters(&uri, &headers, &Bounds::default()).map_err(|(code, _)| code)?;
+            let stream = stream_parameters(&uri, &headers, (&Bounds::default(), Alphabet::Basic))
+                .map_err(|(code, _)| code)?;
             Ok(stream.cursor[0].map(|position| position.offset.0))
         };
         let (one, two) = ("0000000000000001-1", "0000000000000001-2");

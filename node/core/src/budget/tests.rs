@@ -38,6 +38,17 @@ fn the_clients_of_an_app_are_refused_before_its_backend() {
 }
 
 #[test]
+fn commands_have_their_own_allowance() {
+    let refused = [99, 100].map(|bytes| {
+        let commands = usage(Kind::Commands, &[("a", bytes - 20), ("b", 20)]);
+        let pressure = Budget::new(Some(1_600)).report(0, commands);
+        assert_eq!(pressure.of_clients, Refused::None);
+        ["a", "b"].map(|name| pressure.of_commands.contains(&app(name)))
+    });
+    assert_eq!(refused, [[false, false], [true, false]]);
+}
+
+#[test]
 fn evictable_bytes_cause_no_refusal() {
     let pressure = Budget::new(Some(1_000)).report(0, usage(Kind::History, &[("a", 5_000)]));
     assert_eq!(pressure.refused, Refused::None);

@@ -23,11 +23,13 @@ pub enum Kind {
     Members,
     /// Channels, with the gateways that follow them.
     Channels,
+    /// The commands of emulated sessions in the repair log.
+    Commands,
 }
 
 impl Kind {
     /// All kinds.
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::History,
         Self::Tombstones,
         Self::Repair,
@@ -36,6 +38,7 @@ impl Kind {
         Self::Cache,
         Self::Members,
         Self::Channels,
+        Self::Commands,
     ];
 
     /// Whether a node may drop it.
@@ -54,6 +57,7 @@ impl Kind {
             Self::Cache => "cache",
             Self::Members => "members",
             Self::Channels => "channels",
+            Self::Commands => "commands",
         }
     }
 }

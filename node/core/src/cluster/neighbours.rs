@@ -8,6 +8,7 @@ use std::time::Duration;
 use proto::id::{ClusterUuid, Incarnation, NodeId, NodeRef};
 use proto::inspection::NodeInfo;
 use proto::message::NodeBeat;
+use proto::namespace::Digests;
 use proto::node_state::Liveness;
 use proto::time::Timestamp;
 
@@ -29,7 +30,7 @@ const COMPLAIN: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub struct Neighbours {
     me: NodeRef,
-    namespaces: u64,
+    namespaces: Digests,
     present: BTreeMap<NodeId, Neighbour>,
     complaint: Pace,
 }
@@ -64,8 +65,8 @@ pub enum BeatOutcome {
 }
 
 impl Neighbours {
-    /// A node that knows no other, and the digest of its namespaces.
-    pub fn new(me: NodeRef, namespaces: u64) -> Self {
+    /// A node that knows no other, and the digests of its namespaces.
+    pub fn new(me: NodeRef, namespaces: Digests) -> Self {
         Self {
             me,
             namespaces,
@@ -118,7 +119,7 @@ impl Neighbours {
         }
         neighbour.incarnation = *incarnation;
         neighbour.heard_at = now;
-        neighbour.differs = beat.namespaces != self.namespaces;
+        neighbour.differs = beat.namespaces != self.namespaces.of(beat.format);
         let warned = neighbour.warned_at.is_some_and(|at| now.since(at) < WARN);
         if !neighbour.differs || warned {
             return BeatOutcome::Fine;
@@ -193,7 +194,13 @@ mod tests {
     }
 
     fn neighbours() -> Neighbours {
-        Neighbours::new(beat("me", 5, 0).from, 77)
+        Neighbours::new(
+            beat("me", 5, 0).from,
+            Digests {
+                partial: 77,
+                whole: 0,
+            },
+        )
     }
 
     #[test]

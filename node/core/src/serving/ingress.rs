@@ -81,7 +81,7 @@ impl Ingress {
     /// For a node with this number of workers.
     pub fn new(me: NodeRef, namespaces: Arc<Namespaces>, workers: usize) -> Self {
         Self {
-            neighbours: Neighbours::new(me, namespaces.digest()),
+            neighbours: Neighbours::new(me, namespaces.digests()),
             gateways: Gateways::default(),
             live_gateways: Arc::default(),
             mail: (0..workers).map(|_| Vec::new()).collect(),

@@ -32,6 +32,7 @@ use proto::format::Format;
 use proto::id::{GatewayId, GatewayRef, Incarnation, NodeRef};
 use proto::link;
 use proto::message::{Entry, LinkKind, Message, NodeBeat, ReadShared, Repair, Replies, Reply};
+use proto::namespace::Digests;
 use proto::payload::PayloadLimit;
 use proto::probe;
 use proto::shard::{MapUpdate, ShardMap};
@@ -81,7 +82,7 @@ pub enum Kind {
 #[derive(Debug)]
 pub struct Outbound {
     from: NodeRef,
-    namespaces: u64,
+    namespaces: Digests,
     format: Format,
     limit: PayloadLimit,
     map: Arc<ShardMap>,
@@ -145,8 +146,8 @@ pub fn update(map: &ShardMap, version: u64) -> Option<MapUpdate> {
 }
 
 impl Outbound {
-    /// A node without links. `namespaces` is the digest of its configured namespaces.
-    pub fn new(from: NodeRef, namespaces: u64, map: Arc<ShardMap>) -> Self {
+    /// A node without links. `namespaces`: those of its configuration.
+    pub fn new(from: NodeRef, namespaces: Digests, map: Arc<ShardMap>) -> Self {
         Self {
             namespaces,
             format: Format::One,
@@ -245,11 +246,16 @@ impl Outbound {
     fn perform(&mut self, now: Timestamp, effect: ToEgress, parcels: &mut Vec<Parcel>) {
         match effect {
             ToEgress::Deliver { to, is_wide, entry } => self.deliver(now, &to, is_wide, &entry),
-            ToEgress::Reply { to, reply } => match self.peer(now, &to) {
-                Some(peer) => peer.replies.push(reply),
-                // An incarnation that has ended has no link, but may still ask.
-                None => self.reply(&to.id, to.incarnation, vec![reply], parcels),
-            },
+            ToEgress::Reply { to, mut reply } => {
+                if let Reply::Map { namespaces, .. } = &mut reply {
+                    namespaces.set_format(self.format);
+                }
+                match self.peer(now, &to) {
+                    Some(peer) => peer.replies.push(reply),
+                    // An incarnation that has ended has no link, but may still ask.
+                    None => self.reply(&to.id, to.incarnation, vec![reply], parcels),
+                }
+            }
             ToEgress::Forget(gateway) => self.forget(now, &gateway, parcels),
             ToEgress::ReadShared { to, request } => self.read_shared(now, &to, request),
             ToEgress::Repair { to, repair } => match repair.link {
@@ -386,7 +392,7 @@ impl Outbound {
             from: self.from.clone(),
             cluster: self.map.cluster,
             map_version: self.map.version,
-            namespaces: self.namespaces,
+            namespaces: self.namespaces.of(self.format),
             format: self.format,
         };
         (!self.map.rows.is_empty()).then(|| Parcel {

@@ -115,8 +115,8 @@ pub enum Input {
     DiskFull(bool),
     /// The apps for which this node has no more memory.
     Refuse(Refused),
-    /// The apps for whose clients it has no more.
-    RefuseClients(Refused),
+    /// The apps for whose clients it has no more, and those whose commands have used up their allowance.
+    RefuseClients(Refused, Refused),
     /// The size of messages that the bus takes.
     PayloadLimit(PayloadLimit),
     /// Where webhooks go.
@@ -311,10 +311,11 @@ impl Shards {
             }
             Input::Feed(fed) => effects.push(Effect::Worker(ToWorker::Dropped(fed))),
             Input::Refuse(refused) => self.refuse(now, None, refused, effects),
-            Input::RefuseClients(of_clients) => self.set_refusals(
+            Input::RefuseClients(of_clients, of_commands) => self.set_refusals(
                 now,
                 Refusals {
                     of_clients,
+                    of_commands,
                     ..Refusals::clone(&self.refusals)
                 },
                 effects,

@@ -8,7 +8,7 @@ use proto::payload::PayloadLimit;
 
 use super::effect::{Count, Decision};
 use super::replication::Replication;
-use crate::budget::Refusals;
+use crate::budget::{Refusals, Refused};
 
 /// What this node and the standbys have reported about their room.
 #[derive(Debug, Default)]
@@ -33,6 +33,7 @@ impl Capacity {
             own,
             of_clients,
             by_standby,
+            ..
         } = &*self.refusals;
         let is_of_user = key.channel.user().is_some() && !is_session_channel(key.channel.as_str());
         let standbys = replication.standbys();
@@ -40,6 +41,20 @@ impl Capacity {
         own.contains(&key.app)
             || is_of_client && !is_of_user && of_clients.contains(&key.app)
             || of_standbys.any(|refused| refused.contains(&key.app))
+    }
+
+    /// Refuses the commands of an emulated session beyond their own allowance. Whatever else its app
+    /// has filled, a client can still answer pings.
+    pub(super) fn check_commands(
+        &self,
+        key: &ChannelKey,
+        decisions: &mut Vec<Decision>,
+    ) -> Result<(), Refusal> {
+        if self.refusals.of_commands.contains(&key.app) || self.refusals.own == Refused::All {
+            decisions.push(Decision::Count(Count::MemoryRefused(key.app.clone())));
+            return Err(Refusal::Overloaded);
+        }
+        Ok(())
     }
 
     /// Refuses to keep more in a channel, if there is [no memory](Self::is_full) for it.

@@ -317,8 +317,12 @@ impl Channel {
         };
         // The table and the timer may each have a copy of the names.
         let names = 2 * (key.app.as_str().len() + key.channel.as_str().len());
+        let of_repair = match key.channel.is_of_hashed_session() {
+            true => Kind::Commands,
+            false => Kind::Repair,
+        };
         let mut account = Account::of(kind, all - repair)
-            .with(Kind::Repair, repair)
+            .with(of_repair, repair)
             .with(
                 Kind::Channels,
                 CHANNEL_BYTES + names + INTEREST_BYTES * self.interest.rows(),

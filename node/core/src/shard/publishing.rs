@@ -84,7 +84,9 @@ impl<'a> Publishing<'a> {
             ..
         } = &mut self.appender;
         let is_of_client = has_client_connection(&content);
-        if !(key.channel.user().is_some() && content.is_ending_order()) {
+        if key.channel.is_of_hashed_session() {
+            self.capacity.check_commands(&key, decisions)?;
+        } else if !(key.channel.user().is_some() && content.is_ending_order()) {
             let is_command = is_session_channel(key.channel.as_str());
             self.capacity
                 .check_memory(&key, is_of_client || is_command, replication, decisions)?;

@@ -20,7 +20,8 @@ use crate::disk::{Entry, durable_part};
 const PIECES: usize = 1_024;
 
 impl Shard {
-    /// The whole state, as the records that a standby would receive.
+    /// The whole state, as the records that a standby would receive. It goes to a disk, so it lacks
+    /// the commands of sessions, which can contain tokens.
     pub fn checkpoint(&self, now: Timestamp) -> Vec<Record> {
         self.state_with(now, self.channels.iter())
     }
@@ -35,11 +36,11 @@ impl Shard {
         channels.sort_unstable_by_key(|(key, _)| *key);
         let clock = self.replication.clock(now);
         for (key, channel) in channels {
-            records.extend(complete(
-                now,
-                channel.piece(clock, key.clone()),
-                &self.channels,
-            ));
+            let mut piece = channel.piece(clock, key.clone());
+            if key.channel.is_of_hashed_session() {
+                (piece.past, piece.retired, piece.held) = (Vec::new(), 0, 0);
+            }
+            records.extend(complete(now, piece, &self.channels));
         }
         records.push(Record::Whole);
         records

@@ -156,6 +156,32 @@ kinds! {
         "Correct them at their source, because a new gateway would not serve them.",
     );
 
+    /// At the leader. The subject is the app, or empty for the namespaces in the gateways' files.
+    APPS_DIFFER = Kind::new(
+        "apps_differ",
+        Impact::PossibleLoss,
+        "Gateways have different settings",
+        "Give all gateways the same apps and namespaces; compare the output of `dunlin config gateway`.",
+    )
+    .grace_s(25);
+
+    /// The subject is the app.
+    BARE_PATHS_CONTESTED = Kind::new(
+        "bare_paths_contested",
+        Impact::Risk,
+        "Several apps could have the paths without /app/KEY",
+        "Set bare_paths = true for exactly one app, before the next start of a gateway.",
+    );
+
+    /// The requests keep coming. The subject is the app, if the request names one.
+    PATH_NOT_SERVED = Kind::new(
+        "path_not_served",
+        Impact::Risk,
+        "Centrifuge clients or backends use a path that is not served",
+        "Change their address, or the setting that the cause names.",
+    )
+    .grace_s(25);
+
     /// An earlier source has the same id or key. The subject is the app.
     APP_OVERRIDDEN = Kind::new(
         "app_overridden",

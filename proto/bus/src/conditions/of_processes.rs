@@ -3,6 +3,15 @@
 use proto::condition::{Impact, Kind};
 
 kinds! {
+    /// The subject is the key and its entry.
+    NAMESPACE_IGNORED = Kind::new(
+        "namespace_ignored",
+        Impact::Risk,
+        "Settings in [[namespaces]] have no effect",
+        "Do what the cause says. The nodes' file needs every entry, with narrow patterns before wide ones.",
+    )
+    .grace_s(5);
+
     /// No server of the bus can be used. A restart of one server fits into the grace.
     BUS_AWAY = Kind::new(
         "bus_away",

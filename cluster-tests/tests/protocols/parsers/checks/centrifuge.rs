@@ -96,7 +96,7 @@ fn app() -> App {
         paths: Vec::new(),
         backend_checks_origin: false,
         api_errors_as_status: false,
-        bare_paths: false,
+        policy: proto::app::centrifuge::Policy::Centrifugo { app_tokens: false },
         anonymous: Anonymous::Always,
         ping_interval: Duration::from_secs(25),
         pong_timeout: Duration::from_secs(8),
@@ -254,11 +254,11 @@ pub(super) fn bodies(bytes: &[u8]) {
         .take_while(Result::is_ok)
         .for_each(drop);
     let (body, app) = (String::from_utf8_lossy(bytes), app());
-    let (namespaces, batch) = (
+    let (book, batch) = (
         Default::default(),
         api::Batch::parse(&body).unwrap_or_default(),
     );
-    let caller = Caller::new(&app, &namespaces, Principal::ApiKey);
+    let caller = Caller::new(&app, &book, Principal::ApiKey);
     let calls = METHODS.split(' ').map(|method| (method.to_owned(), &*body));
     for (method, body) in calls.chain(batch.commands()) {
         let message = match api::call(&method, body, caller) {

@@ -50,7 +50,7 @@ impl Driver {
             outbox_bytes_max: 1 << 20,
             outbox_age_max: Duration::from_secs(20),
             budget_bytes: 1 << 20,
-            namespaces: Default::default(),
+            book: Default::default(),
         };
         let mut worker = Worker::new(WorkerId(0), config, now);
         let opening = worker::Opening {

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::console::Unanswered;
 use crate::console::SAMPLE_MAX;
+use crate::differences::named;
 use crate::rules::Rule;
 use crate::words::{count, counted};
 
@@ -48,7 +49,8 @@ impl Subscribers {
             unanswered,
             ..Self::default()
         };
-        let (mut clients, mut gateway_rules, mut owner_rules) = (0, Vec::new(), Vec::new());
+        let (mut clients, mut owner_rules) = (0, Vec::new());
+        let mut gateway_rules: Vec<(Rule, Vec<String>)> = Vec::new();
         let with_subscribers = parts
             .iter()
             .filter(|(_, part)| part.subscribers > 0)
@@ -58,20 +60,36 @@ impl Subscribers {
             clients += part.clients;
             all.subscribers += part.subscribers;
             if part.subscribers > 0 {
-                all.gateways.insert(name, part.subscribers);
+                all.gateways.insert(name.clone(), part.subscribers);
             }
             all.connections
                 .extend(part.connections.into_iter().take(most));
             owner_rules.extend(part.owner_rules);
             // Gateways with different settings show as two lines for one rule.
             for rule in part.gateway_rules {
-                if !gateway_rules.contains(&rule) {
-                    gateway_rules.push(rule);
+                match gateway_rules.iter_mut().find(|(known, _)| *known == rule) {
+                    Some((_, names)) => names.push(name.clone()),
+                    None => gateway_rules.push((rule, vec![name.clone()])),
                 }
             }
         }
         all.connections.truncate(SAMPLE_MAX);
-        all.rules = [gateway_rules, owner_rules].concat();
+        let located = gateway_rules.iter().map(|(rule, names)| {
+            let mut rule = rule.clone();
+            if gateway_rules
+                .iter()
+                .filter(|(other, _)| other.name == rule.name)
+                .count()
+                > 1
+            {
+                rule.text += &format!(
+                    ", at {}",
+                    named(&Vec::from_iter(names.iter().map(String::as_str)))
+                );
+            }
+            rule
+        });
+        all.rules = located.chain(owner_rules).collect();
         all.split = all.sentences(owner, clients);
         all
     }

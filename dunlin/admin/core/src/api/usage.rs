@@ -1,12 +1,12 @@
 //! `GET /admin/apps/usage`: the use, the limits and the errors of each app.
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 
-use proto::app::App;
+use proto::app::{App, Apps};
 use proto::id::AppId;
-use proto::namespace::Namespaces;
 use proto::outcome::{Operation, Verdict};
+use proto::rules::RuleBook;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -71,19 +71,25 @@ pub struct AppAccess {
     pub issuers: Vec<String>,
     /// The patterns of the namespaces that apply to its channels.
     pub namespaces: Vec<String>,
+    /// Empty without `[apps.centrifuge]`.
     pub centrifuge_namespaces: Vec<String>,
+    /// Whether it has the paths of Centrifuge without `/app/KEY`.
+    #[serde(default)]
+    pub bare_paths: bool,
 }
 
 impl AppAccess {
-    pub fn of(app: &App, namespaces: &Namespaces, (port, tls): (u16, bool)) -> Self {
+    pub fn of(app: &App, (all, book): (&Apps, &RuleBook), (port, tls): (u16, bool)) -> Self {
         let centrifuge = app.centrifuge.as_ref();
         let protocols = ["pusher", "sse"].into_iter();
         let protocols = protocols.chain(centrifuge.map(|_| "centrifuge"));
-        let its = namespaces
-            .iter()
-            .filter(|one| one.app.iter().all(|only| *only == app.id));
-        let of_centrifuge = centrifuge
-            .iter()
+        let mut seen = BTreeSet::new();
+        let its = book
+            .entries()
+            .filter(|one| one.app.iter().all(|only| *only == app.id) && seen.insert(&one.pattern));
+        let of_centrifuge = app
+            .centrifugo()
+            .into_iter()
             .flat_map(|settings| settings.namespaces.keys());
         Self {
             port,
@@ -101,6 +107,9 @@ impl AppAccess {
                 .collect(),
             namespaces: its.map(|one| one.pattern.clone()).collect(),
             centrifuge_namespaces: of_centrifuge.cloned().collect(),
+            bare_paths: all
+                .of_bare_paths()
+                .is_some_and(|holder| holder.id == app.id),
         }
     }
 }

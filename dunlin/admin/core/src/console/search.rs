@@ -93,7 +93,7 @@ impl Search {
         Self {
             // A token or a proxy can turn presence on for any channel of Centrifuge.
             may_have_members: is_for_members(&key)
-                || app.is_some_and(|app| app.centrifuge.is_some()),
+                || app.is_some_and(|app| app.centrifugo().is_some()),
             latest,
             key,
             wanted,

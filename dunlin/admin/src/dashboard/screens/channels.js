@@ -70,7 +70,14 @@ function summary(state, app, name, value) {
         (findings.is_slow || findings.is_hot) &&
           h("p.heat", {}, h(findings.is_slow ? "b.bad" : "b", {}, `${findings.say}. `), findings.why),
       ),
-      h("div", {}, h("h2", {}, "Rules"), facts(all.rules.map((rule) => [rule.name, rule.text]))),
+      h(
+        "div",
+        {},
+        h("h2", {}, "Rules"),
+        facts(
+          all.rules.map((rule) => [rule.name, h("span", {}, rule.text, " ", rule.source && dim(`(${rule.source})`))]),
+        ),
+      ),
     );
   return [
     reply(asked, show),

@@ -22,7 +22,7 @@ export const accessFacts = (access) =>
         ["Namespaces", names(access.namespaces, "none; all channels have the default rules")],
         [
           "Of Centrifuge",
-          access.protocols.includes("centrifuge") && names(access.centrifuge_namespaces, "none", "names without one"),
+          access.centrifuge_namespaces.length > 0 && names(access.centrifuge_namespaces, "none", "names without one"),
         ],
       ]
     : [];
@@ -49,7 +49,7 @@ export function howToConnect({ id, key, access }) {
       {},
       isCluster() ? "Replace GATEWAY with any gateway. " : "",
       "Behind a proxy or load balancer, use its address. SECRET is the secret of the app.",
-      protocols.includes("centrifuge") &&
+      access.centrifuge_namespaces.length > 0 &&
         " Replace news with a channel that a Centrifuge namespace allows, and add a token if it needs one.",
     ),
     h("div.examples", {}, facts(examples.map(([name, text]) => [name, h("code.selectable", {}, foreign(text))]))),

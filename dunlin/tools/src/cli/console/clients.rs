@@ -49,15 +49,37 @@ fn find(at: &AdminTarget, route: &Route, none: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-pub(super) fn subscribers(at: &AdminTarget, key: &ChannelKey) -> Result<(), Failure> {
+fn subscribers_of(at: &AdminTarget, key: &ChannelKey) -> Result<Subscribers, Failure> {
     let route = Route::new("inspect/subscribers").with("app", &key.app);
-    let found: Subscribers = route.with("channel", &key.channel).get(at)?;
-    let rules = found
-        .rules
-        .iter()
-        .map(|rule| format!("{}: {}", rule.name, rule.text));
-    let lines = [found.split.clone()].into_iter().chain(rules);
-    let mut text: String = lines.map(|line| one_line(&line) + "\n").collect();
+    route.with("channel", &key.channel).get(at)
+}
+
+fn rule_lines(found: &Subscribers) -> String {
+    let lines = found.rules.iter().map(|rule| match rule.source.as_str() {
+        // A process of 0.2.0 names no source.
+        "" => format!("{}: {}", rule.name, rule.text),
+        source => format!("{}: {} ({source})", rule.name, rule.text),
+    });
+    lines.map(|line| one_line(&line) + "\n").collect()
+}
+
+/// A paragraph with the rules of a channel, or with the reason why they are not known.
+pub(in crate::cli) fn rules(at: &AdminTarget, key: &ChannelKey) -> String {
+    match subscribers_of(at, key) {
+        Ok(found) => {
+            note_unanswered(&found.unanswered);
+            format!("\n{}", rule_lines(&found))
+        }
+        Err(failure) => format!(
+            "\nIts rules are not known: {}\n",
+            one_line(&failure.error.to_string())
+        ),
+    }
+}
+
+pub(super) fn subscribers(at: &AdminTarget, key: &ChannelKey) -> Result<(), Failure> {
+    let found = subscribers_of(at, key)?;
+    let mut text = one_line(&found.split) + "\n" + &rule_lines(&found);
     if found.subscribers > 0 {
         let mut gateways = Table::new(&["gateway", "subscribers"]);
         for (name, subscribers) in &found.gateways {

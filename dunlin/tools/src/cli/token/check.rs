@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use clap::Args;
 use dunlin_config::exit::{Exit, Failure};
-use dunlin_config::outgoing;
+use dunlin_config::{Dev, outgoing};
 use gateway::core::token::{self, Error, Grant, Purpose};
 use proto::app::App;
 use proto_bus::outgoing::http::Client;
@@ -35,7 +35,12 @@ pub(super) fn run(options: &Options) -> Result<(), Failure> {
         }
         let app = options.app.parse()?;
         let id = app.id.parse().map_err(|error| Exit::Usage.with(error))?;
-        apps.push(App::new(id, &app.key, app.secret.expose()));
+        let (plain, of_dev) = (
+            App::new(id, &app.key, app.secret.expose()),
+            Dev::app(false)?.app(),
+        );
+        let is_of_dev = (&plain.key, &plain.secret) == (&of_dev.key, &of_dev.secret);
+        apps.push(if is_of_dev { of_dev } else { plain });
     }
     outgoing::install_trust(None).into_iter().for_each(note);
     let token = read_token()?;
@@ -51,6 +56,11 @@ pub(super) fn run(options: &Options) -> Result<(), Failure> {
                 report["accepted_by"] = uses.into();
                 println!("{}", json(&report));
                 grant.warnings().for_each(note);
+                for (rule, _) in app.leniency.iter().flat_map(|leniency| leniency.broken()) {
+                    note(format!(
+                        "only `dunlin dev` accepts this token; for production, {rule}"
+                    ));
+                }
                 return Ok(());
             }
             Err(why) => refusals.push((app, why)),
@@ -109,10 +119,16 @@ async fn verify(app: &App, token: &str) -> Result<(Grant, Vec<&'static str>), St
                 grant.get_or_insert(found);
                 uses.push(name);
             }
-            Err(why) => reasons.push(format!("for {name}, {why}")),
+            Err(why) => reasons.push((name, why)),
         }
     }
-    Ok((grant.ok_or_else(|| reasons.join("; "))?, uses))
+    let why_not = || match &reasons[..] {
+        [(_, first), others @ ..] if others.iter().all(|(_, why)| why == first) => first.clone(),
+        all => {
+            Vec::from_iter(all.iter().map(|(name, why)| format!("for {name}, {why}"))).join("; ")
+        }
+    };
+    Ok((grant.ok_or_else(why_not)?, uses))
 }
 
 async fn verify_for(purpose: Purpose, app: &App, token: &str) -> Result<Grant, String> {

@@ -8,6 +8,7 @@ use futures_util::{SinkExt, StreamExt};
 use gateway::protocol::centrifuge::messages::{
     Command, Error, Publication, Push, Reply, StreamPosition, SubscribeRequest, SubscribeResult,
 };
+use proto::app::centrifuge::needs_token;
 use proto::position::{Offset, Position};
 use tokio::time::timeout;
 use tokio_tungstenite::tungstenite::Message;
@@ -71,9 +72,12 @@ impl Follower {
     }
 
     fn token(&self, channel: Option<&str>) -> Option<String> {
-        let secret = self.run.options.centrifuge_secret.as_ref()?;
         let user = format!("verify-{:08x}-{}", self.run.id, self.id);
-        Some(centrifuge::token(secret, &user, channel))
+        if let Some(secret) = &self.run.options.centrifuge_secret {
+            return Some(centrifuge::token(secret, &user, channel));
+        }
+        let is_private = self.names[0].parse().is_ok_and(|name| needs_token(&name));
+        (is_private && channel.is_none()).then(|| self.app_token(Some(user)))
     }
 
     fn subscription(&self, at: usize) -> Command {

@@ -343,17 +343,17 @@ fn namespaces_are_kept_and_named_in_beats() {
         asks_for_map(bench.tell(at, Input::Message(Message::NodeBeat(beat))))
     };
     assert!(beat(&mut bench, 0), "they differ from ours");
-    assert!(!beat(&mut bench, 9_999), "asked not long ago");
-    assert!(beat(&mut bench, 10_000));
+    assert!(!beat(&mut bench, 999), "asked not long ago");
+    assert!(beat(&mut bench, 1_000));
     let reply = Reply::Map {
         update: update(1, 1, "a"),
         namespaces: namespaces.clone(),
     };
     bench.reply(10_010, "a", reply);
     assert!(!beat(&mut bench, 30_000));
+    assert!(bench.edge.rules().entries().eq(namespaces.iter()));
     bench.tell(30_000, Input::Tick);
     assert_eq!(bench.beats.last().unwrap().namespaces, digest);
-    assert_eq!(bench.edge.namespaces(), &namespaces);
 }
 
 #[test]

@@ -63,6 +63,129 @@ pub mod unsubscribe {
     pub const EXPIRED: Code = Code(2501, "subscription expired");
 }
 
+/// Each code with its cause, for the reference page.
+pub const MEANINGS: &[(Code, &str)] = &[
+    (
+        error::INTERNAL,
+        "The owner of the channel, a proxy or the keys of an issuer are not available. SDKs try again.",
+    ),
+    (
+        error::UNKNOWN_CHANNEL,
+        "No entry of `[[apps.centrifuge.namespaces]]` has this channel.",
+    ),
+    (
+        error::PERMISSION_DENIED,
+        "The token or the settings do not allow it. The message names the missing claim or setting; for an app from Centrifugo, `dunlin inspect errors` does.",
+    ),
+    (
+        error::METHOD_NOT_FOUND,
+        "No proxy has this `rpc` method, or the server API has no such method.",
+    ),
+    (
+        error::ALREADY_SUBSCRIBED,
+        "The connection has this subscription already.",
+    ),
+    (
+        error::LIMIT_EXCEEDED,
+        "The connection has too many subscriptions or filters, or the channel too many members.",
+    ),
+    (
+        error::BAD_REQUEST,
+        "The command is wrong or too large. The message says why.",
+    ),
+    (
+        error::NOT_AVAILABLE,
+        "The channel has no history or no members, or the app lacks this feature.",
+    ),
+    (
+        error::TOKEN_EXPIRED,
+        "The token has expired, or is not valid yet. SDKs fetch another.",
+    ),
+    (
+        error::EXPIRED,
+        "The end that the backend has set has passed.",
+    ),
+    (
+        error::TOO_MANY_REQUESTS,
+        "A rate or a limit is exceeded. The message names it. SDKs try again.",
+    ),
+    (
+        error::UNRECOVERABLE,
+        "The history does not reach back to the position.",
+    ),
+    (
+        unsubscribe::BY_SERVER,
+        "The backend has ended the subscription.",
+    ),
+    (
+        unsubscribe::INSUFFICIENT_STATE,
+        "The channel has a gap or a new epoch. SDKs subscribe again.",
+    ),
+    (
+        unsubscribe::EXPIRED,
+        "The token of the subscription has expired, or the new one does not name the channel.",
+    ),
+    (
+        disconnect::SHUTDOWN,
+        "The gateway stops, or a setting has changed.",
+    ),
+    (
+        disconnect::SERVER_ERROR,
+        "The owner of a channel or a proxy did not answer while the client connected.",
+    ),
+    (
+        disconnect::CONNECTION_EXPIRED,
+        "The token has expired, and the client has shown no new one.",
+    ),
+    (
+        disconnect::SUBSCRIPTION_EXPIRED,
+        "A subscription that the server has made has expired.",
+    ),
+    (disconnect::SLOW, "The client reads too slowly."),
+    (
+        disconnect::INSUFFICIENT_STATE,
+        "The client may have missed a publication or an order of the backend.",
+    ),
+    (
+        disconnect::FORCE_RECONNECT,
+        "Another gateway has more room, or the app has got other rules.",
+    ),
+    (disconnect::NO_PONG, "The client did not answer a ping."),
+    (disconnect::TOO_MANY_REQUESTS, "The client exceeds a rate."),
+    (
+        disconnect::INVALID_TOKEN,
+        "The token is not valid, or belongs to another user. `dunlin token check` says why.",
+    ),
+    (
+        disconnect::BAD_REQUEST,
+        "The client has sent something that is no command, or no token where it needs one.",
+    ),
+    (
+        disconnect::STALE,
+        "The client did not send `connect` in time, or no token within `user_authentication_timeout_s`.",
+    ),
+    (
+        disconnect::FORCE_DISCONNECT,
+        "The backend has ended the connections of the user, or the app is disabled.",
+    ),
+    (
+        disconnect::CONNECTION_LIMIT,
+        "The app has reached `connections_max`.",
+    ),
+    (
+        disconnect::CHANNEL_LIMIT,
+        "The connection would begin with too many subscriptions.",
+    ),
+    (
+        disconnect::PERMISSION_DENIED,
+        "The client may not connect, or may not have a channel that the backend has named.",
+    ),
+    (
+        disconnect::NOT_AVAILABLE,
+        "The app has turned this protocol off, or the command is not supported.",
+    ),
+];
+
 impl Code {
     /// This code with the exact reason after its words.
     pub fn because(self, why: impl std::fmt::Display) -> Error {

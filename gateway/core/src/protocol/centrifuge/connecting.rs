@@ -142,7 +142,7 @@ impl Centrifuge {
         )
     }
 
-    /// Remembers a token of an issuer, or forgets the last one.
+    /// Remembers a token of the app or an issuer, or forgets the last one.
     pub(super) fn keep_grant(&mut self, found: &Found) {
         match (found, &mut self.extras) {
             (Found::Grant(grant), extras) if grant.terms.is_none() => {
@@ -172,10 +172,16 @@ impl Centrifuge {
         self.user = terms.user.as_str().into();
         self.take_terms(terms);
         self.expiry = self.expiry_in(valid_for, settings, context.now);
+        if let Some(timeout) = context.connection.app().authentication_timeout
+            && settings.is_plain()
+            && user.is_none()
+        {
+            self.extras.get_or_insert_default().authenticates_until = Some(context.now + timeout);
+        }
         let session = self.extras.as_ref().map(|extras| &extras.opening.session);
         let session = session
             .filter(|_| self.form.is_emulated())
-            .and_then(|id| ChannelName::of_session(id));
+            .and_then(|id| access::session_channel(id));
         let Stage::Connecting(connecting) = &mut self.stage else {
             return Ok(());
         };
@@ -273,7 +279,7 @@ impl Centrifuge {
         None
     }
 
-    /// The token of the connection, if an issuer of the app has signed it.
+    /// The token of the connection, if the app or one of its issuers has signed it.
     pub(super) fn grant(&self) -> Option<&Grant> {
         self.extras.as_ref()?.grant.as_deref()
     }

@@ -50,15 +50,24 @@ impl Expiry {
         })
     }
 
+    /// A token of the app or an issuer opens channels only until it expires, as in the other protocols, so
+    /// its client is asked early.
+    fn without_grace(left: Duration, settings: &Settings, now: Timestamp) -> Self {
+        let lead = settings.expiry_grace.min(left / 2);
+        Self::ByClient(now + (left - lead), now + left)
+    }
+
+    /// `has_patterns`: whether the terms are those of a token of the app or an issuer.
     pub(super) fn of_subscription(
         terms: &Terms,
-        wall: UnixTime,
+        has_patterns: bool,
         options: &Options,
         settings: &Settings,
-        now: Timestamp,
+        (wall, now): (UnixTime, Timestamp),
     ) -> Result<Option<Self>, Refusal> {
         match terms.valid_for(wall) {
             Some(Duration::ZERO) => Err(error::EXPIRED.into()),
+            Some(left) if has_patterns => Ok(Some(Self::without_grace(left, settings, now))),
             valid_for => Ok(Self::new(
                 valid_for,
                 options.sub_refresh_proxy.is_some(),
@@ -101,8 +110,7 @@ impl Expiry {
 }
 
 impl Centrifuge {
-    /// The end of the connection. A token of an issuer opens channels only until it expires, as in the
-    /// other protocols, so its client is asked early.
+    /// The end of the connection.
     pub(super) fn expiry_in(
         &self,
         valid_for: Option<Duration>,
@@ -112,8 +120,7 @@ impl Centrifuge {
         let Some(left) = valid_for.filter(|_| self.grant().is_some()) else {
             return Expiry::new(valid_for, settings.refresh_proxy.is_some(), settings, now);
         };
-        let lead = settings.expiry_grace.min(left / 2);
-        Some(Expiry::ByClient(now + (left - lead), now + left))
+        Some(Expiry::without_grace(left, settings, now))
     }
 
     pub(super) fn refresh(
@@ -369,10 +376,13 @@ impl Centrifuge {
                 Err(error::EXPIRED.into())
             }
             Ok(found) => self.check_terms(channel, found).and_then(|terms| {
-                Ok((
-                    Expiry::of_subscription(&terms, answer.now, options, settings, context.now)?,
-                    terms,
-                ))
+                let (times, has_patterns) = ((answer.now, context.now), found.patterns().is_some());
+                if has_patterns {
+                    self.authorize_by(channel, found, context)?;
+                }
+                let expiry =
+                    Expiry::of_subscription(&terms, has_patterns, options, settings, times)?;
+                Ok((expiry, terms))
             }),
         };
         let known = self
@@ -393,6 +403,9 @@ impl Centrifuge {
             (Err(refusal), ..) => return Err(refusal),
             (Ok((expiry, terms)), Some(subscription), _) => {
                 subscription.expiry = expiry;
+                if let Ok(found @ Found::Grant(_)) = &answer.result {
+                    subscription.grant = found.patterns().cloned();
+                }
                 if !terms.info().is_empty() {
                     subscription.info = terms.info().clone();
                 }

@@ -174,7 +174,8 @@ impl Centrifuge {
         } = beginning;
         let authorization = self.authorize(channel.as_str(), Proof::Order, context)?;
         let options = access::options(settings, channel)?;
-        let expiry = Expiry::of_subscription(&terms, ordered_at, options, settings, context.now)?;
+        let expiry =
+            Expiry::of_subscription(&terms, false, options, settings, (ordered_at, context.now))?;
         // The last subscription may have got publications before the order that ended it.
         let mut ended = self.extras.iter().flat_map(|extras| &extras.ended);
         let passed = ended.find(|(name, _)| name == channel).map(|(_, at)| *at);

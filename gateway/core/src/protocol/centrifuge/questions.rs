@@ -184,6 +184,14 @@ impl Failure {
 }
 
 impl Found {
+    /// The token, if it is one of the app or an issuer. Those have patterns in place of terms.
+    pub(super) fn patterns(&self) -> Option<&Arc<Grant>> {
+        match self {
+            Self::Grant(grant) if grant.terms.is_none() => Some(grant),
+            _ => None,
+        }
+    }
+
     /// What the backend has said, in a token or by a proxy.
     pub(super) fn terms(&self) -> Option<Terms> {
         match self {

@@ -51,6 +51,16 @@ impl Refusal {
         Self::from(error::BAD_REQUEST.because(why)).caused_by(Cause::Cluster(ErrorCode::TooLarge))
     }
 
+    /// Tells the client which rule has refused it.
+    pub(super) fn explained(mut self) -> Self {
+        if let (Rejection::Error(error), Cause::Rule(rule)) = (&mut self.rejection, &self.cause)
+            && !error.message.contains(':')
+        {
+            error.message = format!("{}: {rule}", error.message);
+        }
+        self
+    }
+
     /// Marks the refusal of a publish that the shell has counted.
     #[must_use]
     pub fn counted(self) -> Self {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use proto::app::centrifuge::Settings;
+use proto::app::centrifuge::{Policy, Settings};
 use proto::channel::ChannelName;
 use proto::console::Operation;
 use proto::position::Position;
@@ -51,6 +51,8 @@ pub struct Opening {
 pub(super) struct Centrifuge {
     pub(super) form: Form,
     pub(super) stage: Stage,
+    /// The rules by which it has got its rights. `None` until it is open.
+    policy: Option<Policy>,
     /// Empty: the client is anonymous.
     pub(super) user: Box<str>,
     pub(super) info: Bytes,
@@ -75,8 +77,10 @@ pub(super) struct Extras {
     /// The headers of the connect command that proxies get.
     pub(super) emulated: Vec<(String, String)>,
     pub(super) meta: Bytes,
-    /// The token of an issuer, whose patterns open channels.
+    /// The token of the app or an issuer, whose patterns open channels.
     pub(super) grant: Option<Arc<Grant>>,
+    /// When a client without a user must have subscribed to a channel that needs a token.
+    pub(super) authenticates_until: Option<Timestamp>,
     /// How far the last subscriptions had come that the server API has ended, the latest first.
     pub(super) ended: VecDeque<(ChannelName, Position)>,
 }
@@ -110,6 +114,7 @@ pub fn session(form: Form, opening: Opening) -> Box<dyn Session> {
         form,
         opened_at: opening.at,
         stage: Stage::New,
+        policy: None,
         user: Box::default(),
         info: Bytes::new(),
         expiry: None,
@@ -152,6 +157,12 @@ impl Session for Centrifuge {
 
     fn open(&mut self, context: &mut Context<'_>) {
         context.release_head();
+        self.policy = context
+            .connection
+            .app()
+            .centrifuge
+            .as_ref()
+            .map(|it| it.policy);
         self.attempt(context, |session, settings, context| {
             session.ping_at = context.now + settings.connect_timeout;
             let connect = session
@@ -187,8 +198,9 @@ impl Session for Centrifuge {
             return Some(frame);
         }
         let (operation, channel) = (request.operation(), request.channel().map(str::to_owned));
-        if let Err(refusal) =
-            settings(context).and_then(|settings| self.handle(id, request, &settings, context))
+        if let Err(refusal) = self
+            .settings(context)
+            .and_then(|settings| self.handle(id, request, &settings, context))
         {
             self.refuse(
                 Some(id),
@@ -216,7 +228,7 @@ impl Session for Centrifuge {
                 request,
             } => {
                 if let (Some(question), Some(answer)) = (question.get::<Question>(), answer.get())
-                    && let Err(refusal) = settings(context).and_then(|settings| {
+                    && let Err(refusal) = self.settings(context).and_then(|settings| {
                         self.answered(question, answer, request, &settings, context)
                     })
                 {
@@ -261,6 +273,7 @@ impl Session for Centrifuge {
             self.pong_until,
             self.expiry.map(Expiry::due),
             self.subscriptions.due(),
+            self.authenticates_until(),
         ];
         times
             .into_iter()
@@ -273,6 +286,7 @@ impl Session for Centrifuge {
         self.attempt(context, |session, settings, context| {
             session.check_subscriptions(settings, context);
             session.check_expiry(settings, context)?;
+            session.check_authentication(context)?;
             session.ping(settings, context)
         });
     }
@@ -316,7 +330,9 @@ impl Centrifuge {
         context: &mut Context<'_>,
         step: impl FnOnce(&mut Self, &Settings, &mut Context<'_>) -> Result<(), Refusal>,
     ) {
-        if let Err(refusal) = settings(context).and_then(|settings| step(self, &settings, context))
+        if let Err(refusal) = self
+            .settings(context)
+            .and_then(|settings| step(self, &settings, context))
         {
             self.refuse(None, None, refusal, context);
         }
@@ -338,6 +354,11 @@ impl Centrifuge {
             Stage::Refused => None,
         };
         let refused = topic.map(|(operation, channel)| refusal.describe(operation, channel));
+        // Applications from Centrifugo may compare the words of an error.
+        let refusal = match self.policy {
+            Some(Policy::Centrifugo { app_tokens: false }) => refusal,
+            _ => refusal.explained(),
+        };
         let (reply, end) = match (refusal, id.filter(|_| !self.form.is_unidirectional())) {
             (
                 Refusal {
@@ -372,12 +393,14 @@ impl Centrifuge {
         proof: Proof,
         context: &'c Context<'_>,
     ) -> Caller<'c> {
-        let subscription = self
-            .subscriptions
-            .authorized(channel.as_str())
+        let known = self.subscriptions.get(channel.as_str());
+        let subscription = known
+            .filter(|known| known.pending.is_none())
             .and_then(|known| known.basis);
         Caller {
-            grant: self.grant(),
+            grant: known
+                .and_then(|known| known.grant.as_deref())
+                .or(self.grant()),
             proof,
             subscription,
             ..context.caller(Principal::Connected(&self.user))
@@ -499,6 +522,32 @@ impl Centrifuge {
         }
     }
 
+    fn authenticates_until(&self) -> Option<Timestamp> {
+        self.extras.as_ref()?.authenticates_until
+    }
+
+    fn check_authentication(&mut self, context: &mut Context<'_>) -> Result<(), Refusal> {
+        if self.authenticates_until().is_none_or(|at| context.now < at) {
+            return Ok(());
+        }
+        let refusal = Refusal::from(disconnect::STALE);
+        let mut refused = refusal.describe(Operation::SignIn, None);
+        refused.message +=
+            ": the client has shown no token in time (user_authentication_timeout_s)";
+        context.refuse(refused, Bytes::new());
+        Err(refusal)
+    }
+
+    /// The present settings of the app. A client whose app has got other rules must connect again.
+    fn settings(&self, context: &Context<'_>) -> Result<Arc<Settings>, Refusal> {
+        let settings = context.connection.app().centrifuge.clone();
+        let settings = settings.ok_or(disconnect::NOT_AVAILABLE)?;
+        match self.policy.is_none_or(|policy| policy == settings.policy) {
+            true => Ok(settings),
+            false => Err(disconnect::FORCE_RECONNECT.into()),
+        }
+    }
+
     /// Pings also a busy client: most SDKs reset their timer for nothing else.
     fn ping(&mut self, settings: &Settings, context: &mut Context<'_>) -> Result<(), Refusal> {
         let now = context.now;
@@ -544,9 +593,4 @@ impl Centrifuge {
     pub(super) fn expects_pongs(&self, settings: &Settings) -> bool {
         !self.form.is_unidirectional() && !settings.pong_timeout.is_zero()
     }
-}
-
-fn settings(context: &Context<'_>) -> Result<Arc<Settings>, Refusal> {
-    let settings = context.connection.app().centrifuge.clone();
-    settings.ok_or_else(|| disconnect::NOT_AVAILABLE.into())
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use proto::app::centrifuge::Settings;
-use proto::channel::ChannelName;
+use proto::channel::{ChannelKind, ChannelName};
 use proto::error::ErrorCode;
 use proto::message::ReadFrom;
 use proto::outcome::Operation;
@@ -25,7 +25,7 @@ use super::session::{self, Centrifuge};
 use super::subscription::{Origin, Stage, Subscription};
 use super::{Form, Refusal, Terms, convert};
 use crate::access;
-use crate::access::{Authorization, Denial, Proof, Rule, Subscribe};
+use crate::access::{Authorization, Basis, Caller, Denial, Proof, Rule, Subscribe};
 use crate::history::Rewind;
 use crate::limits::Limiter;
 use crate::protocol::{self, Action, Context, Recover, RequestId};
@@ -55,9 +55,14 @@ impl Centrifuge {
             ));
         }
         let channel = refusal::channel(&request.channel)?;
-        let decision = match self.caller(&channel, Proof::None, context).decide(&channel) {
+        // With a token, which is verified later, only the name is checked here.
+        let proof = match request.token.is_empty() {
+            true => Proof::None,
+            false => Proof::Approval,
+        };
+        let decision = match self.caller(&channel, proof, context).decide(&channel) {
             Err(Denial::Refused(rule)) if rule.is_about_name() => return Err(rule.into()),
-            Err(Denial::AskProxy(proxy)) if request.token.is_empty() => {
+            Err(Denial::AskProxy(proxy)) => {
                 check_proxy_room(context)?;
                 Err(Denial::AskProxy(proxy))
             }
@@ -193,14 +198,35 @@ impl Centrifuge {
                 Ok(())
             }
             (Ok(found), _) => self.check_terms(channel, found).and_then(|terms| {
-                let authorization = self.authorize(channel.as_str(), Proof::Approval, context)?;
+                let authorization = self.authorize_by(channel, found, context)?;
                 let options = access::options(settings, channel)?;
+                let (times, has_patterns) = ((answer.now, context.now), found.patterns().is_some());
                 let expiry =
-                    Expiry::of_subscription(&terms, answer.now, options, settings, context.now)?;
+                    Expiry::of_subscription(&terms, has_patterns, options, settings, times)?;
+                if let Some(subscription) = self.subscriptions.get_mut(channel) {
+                    subscription.grant = found.patterns().cloned();
+                }
                 self.start(authorization, &terms, expiry, settings, context)
             }),
         };
         result.unwrap_or_else(|refusal| self.fail(channel, refusal, context));
+    }
+
+    /// The right to subscribe by the token of a subscription, or by the consent of a proxy.
+    pub(super) fn authorize_by(
+        &self,
+        channel: &ChannelName,
+        found: &Found,
+        context: &Context<'_>,
+    ) -> Result<Authorization<Subscribe>, Refusal> {
+        let caller = match found.patterns() {
+            Some(grant) => Caller {
+                grant: Some(grant),
+                ..self.caller(channel, Proof::None, context)
+            },
+            None => self.caller(channel, Proof::Approval, context),
+        };
+        Ok(caller.require(channel)?)
     }
 
     /// The terms of a subscription, unless they are in a token for another.
@@ -210,9 +236,8 @@ impl Centrifuge {
         found: &Found,
     ) -> Result<Terms, Refusal> {
         let terms = found.terms().unwrap_or_default();
-        if matches!(found, Found::Grant(_))
-            && (terms.channel != channel.as_str() || terms.user != *self.user)
-        {
+        let is_for_other_channel = found.patterns().is_none() && terms.channel != channel.as_str();
+        if matches!(found, Found::Grant(_)) && (is_for_other_channel || terms.user != *self.user) {
             return Err(disconnect::INVALID_TOKEN.into());
         }
         Ok(terms)
@@ -235,6 +260,13 @@ impl Centrifuge {
             &rules,
             has_joins || terms.option("presence", options.presence),
         );
+        if let Some(extras) = self
+            .extras
+            .as_mut()
+            .filter(|_| rights.basis != Basis::Settings)
+        {
+            extras.authenticates_until = None;
+        }
         let Some(subscription) = self.subscriptions.get_mut(channel) else {
             return Ok(());
         };
@@ -254,6 +286,10 @@ impl Centrifuge {
                     .caused_by(Cause::Rule(Rule::NeedsOption("allow_tags_filter"))));
             }
             filter.check()?;
+            context.connection.app().note_leniency(
+                format_args!("a filter by tags in {channel}"),
+                "filters need [apps.centrifuge] with allow_tags_filter",
+            );
             reserve(filter.bytes(), context)?;
         }
         let has = |name, is_forced, is_wanted: bool, is_allowed| {
@@ -273,6 +309,12 @@ impl Centrifuge {
                 rights.choices.may_position,
             );
         let wants_joins = request.join_leave && rights.choices.may_see_joins;
+        if wants_joins && channel.kind() != ChannelKind::Presence {
+            context.connection.app().note_leniency(
+                format_args!("joins and leaves in {channel}"),
+                "only channels with the prefix presence- have joins and leaves",
+            );
+        }
         subscription.wants_joins = has_joins
             && (wants_joins
                 || terms.option("force_push_join_leave", options.force_push_join_leave));

@@ -1,5 +1,7 @@
 //! The subscriptions of one connection.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use proto::channel::ChannelName;
 use proto::position::Position;
@@ -10,6 +12,7 @@ use super::messages::{FilterNode, SubscribeRequest, SubscribeResult};
 use super::ordered::Ordered;
 use crate::access::{Authorization, Basis, Subscribe};
 use crate::protocol::{Recover, RequestId};
+use crate::token::Grant;
 
 /// Sorted by name. Most connections have few, and a tree would reserve room for eleven.
 #[derive(Debug, Default)]
@@ -30,6 +33,8 @@ pub(super) struct Subscription {
     pub(super) position: Option<Position>,
     pub(super) info: Bytes,
     pub(super) expiry: Option<Expiry>,
+    /// Its own token of the app or an issuer, which replaces that of the connection in this channel.
+    pub(super) grant: Option<Arc<Grant>>,
     pub(super) filter: Option<Box<FilterNode>>,
     /// Set if the server API has ordered it.
     pub(super) ordered: Option<Box<Ordered>>,
@@ -159,6 +164,7 @@ impl Subscriptions {
                 position: None,
                 info: Bytes::new(),
                 expiry: None,
+                grant: None,
                 filter: None,
                 ordered: None,
                 wants_joins: false,

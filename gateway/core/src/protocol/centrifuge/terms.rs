@@ -64,7 +64,7 @@ struct Switch {
 }
 
 impl Terms {
-    /// The terms of a token that an issuer of the app has signed.
+    /// The terms of a token that the app or one of its issuers has signed.
     pub(super) fn of_grant(grant: &Grant) -> Self {
         let user = grant.user.as_ref();
         let info = user

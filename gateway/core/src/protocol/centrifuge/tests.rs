@@ -44,7 +44,7 @@ fn settings(options: Options) -> Settings {
     Settings {
         api: proto::app::centrifuge::Api::Off,
         api_errors_as_status: false,
-        bare_paths: false,
+        policy: proto::app::centrifuge::Policy::Centrifugo { app_tokens: false },
         paths: Vec::new(),
         backend_checks_origin: false,
         anonymous: Anonymous::Always,

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 
 use hmac::Mac;
 use md5::{Digest, Md5};
-use proto::channel::ChannelName;
+use proto::channel::{Alphabet, ChannelName};
 use proto::error::ErrorCode;
 use proto::id::ConnectionId;
 use proto::time::UnixTime;
@@ -164,6 +164,8 @@ pub struct Request<'a> {
 #[must_use]
 pub struct Signed {
     body_md5: Option<String>,
+    /// The names of channels that it may have.
+    pub alphabet: Alphabet,
 }
 
 impl Signed {
@@ -212,8 +214,16 @@ pub fn verify_request(app: &App, request: Request<'_>, now: UnixTime) -> Result<
     }
     Ok(Signed {
         body_md5: find("body_md5").map(str::to_owned),
+        alphabet: match find(ALL_NAMES.0) == Some(ALL_NAMES.1) {
+            true => Alphabet::Wide,
+            false => Alphabet::Basic,
+        },
     })
 }
+
+/// With this parameter, a signed request may have the names that only Centrifuge has. Without it,
+/// they are errors, as in Pusher.
+pub const ALL_NAMES: (&str, &str) = ("names", "all");
 
 /// Signs an API request. Returns its query: parameters and signature.
 pub fn sign_request(

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use proto::app::{App, Bounds};
-use proto::channel::{ChannelKind, ChannelName};
+use proto::channel::{Alphabet, ChannelKind, ChannelName};
 use proto::error::ErrorCode;
 use proto::id::ConnectionId;
 use proto::surrogates::literal;
@@ -75,6 +75,11 @@ fn bad(message: impl Into<String>) -> Invalid {
 
 /// Parses and checks a body, within the app's limits.
 pub fn parse(body: &[u8], app: &App) -> Result<Event, Invalid> {
+    parse_in(Alphabet::Basic, body, app)
+}
+
+/// Like [`parse`], for channels in this alphabet.
+pub fn parse_in(alphabet: Alphabet, body: &[u8], app: &App) -> Result<Event, Invalid> {
     let body: Body<'_> = serde_json::from_slice(body)
         .map_err(|error| bad(format!("the body is not the JSON of an event: {error}")))?;
     if body.idempotency_key.is_some() {
@@ -82,7 +87,7 @@ pub fn parse(body: &[u8], app: &App) -> Result<Event, Invalid> {
             "idempotency_key: only events of a batch have one; use the header Idempotency-Key",
         ));
     }
-    checked(body, app)
+    checked(body, app, alphabet)
 }
 
 /// Parses and checks the body of a batch: each event has one channel.
@@ -101,7 +106,7 @@ pub fn parse_batch(body: &[u8], app: &App) -> Result<Vec<Item>, Invalid> {
                 "an event of a batch has one channel; use channel instead of channels",
             ))
         } else {
-            checked(body, app)
+            checked(body, app, Alphabet::Basic)
         };
         match event {
             Ok(event) => Ok(Item { event, key }),
@@ -114,7 +119,7 @@ pub fn parse_batch(body: &[u8], app: &App) -> Result<Vec<Item>, Invalid> {
     batch.into_iter().enumerate().map(item).collect()
 }
 
-fn checked(body: Body<'_>, app: &App) -> Result<Event, Invalid> {
+fn checked(body: Body<'_>, app: &App, alphabet: Alphabet) -> Result<Event, Invalid> {
     let info = Info::parse(body.info.as_deref().unwrap_or_default()).map_err(bad)?;
     let name = event_name(body.name.as_deref(), &app.bounds)?;
     let data = data(body.data)?;
@@ -135,7 +140,7 @@ fn checked(body: Body<'_>, app: &App) -> Result<Event, Invalid> {
                 .map_err(|error| bad(format!("socket_id: {error}")))
         })
         .transpose()?;
-    let channels = channels(body.channel, body.channels, &app.bounds)?;
+    let channels = channels(body.channel, body.channels, &app.bounds, alphabet)?;
     Ok(Event {
         name,
         data,
@@ -182,6 +187,7 @@ fn channels(
     one: Option<String>,
     many: Option<Vec<String>>,
     bounds: &Bounds,
+    alphabet: Alphabet,
 ) -> Result<Vec<ChannelName>, Invalid> {
     let names = match (one, many) {
         (Some(channel), None) => vec![channel],
@@ -196,7 +202,7 @@ fn channels(
     let mut channels = Vec::with_capacity(names.len());
     for name in names {
         let channel = bounds
-            .channel(&name)
+            .channel_in(alphabet, &name)
             .map_err(|error| bad(format!("channel {name:?}: {error}")))?;
         if !channels.contains(&channel) {
             channels.push(channel);

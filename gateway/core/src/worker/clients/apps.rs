@@ -6,8 +6,8 @@ use std::sync::Arc;
 use proto::app::{App, Apps};
 
 use super::{Clients, Task};
+use crate::access::is_listed;
 use crate::protocol::{Close, CloseReason};
-use crate::worker::counting::is_listed;
 use crate::workers::ConnectionIndex;
 
 impl<S: io::Write> Clients<S> {

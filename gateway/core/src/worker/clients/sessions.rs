@@ -68,7 +68,7 @@ impl<S: io::Write> Clients<S> {
             limits: &self.config.limits,
             subscriptions: &HubEntry { hub, index },
             activity_timeout: self.config.activity_timeout,
-            namespaces: &self.config.namespaces,
+            book: &self.config.book,
             has_held_input: open
                 .account
                 .as_ref()

@@ -12,7 +12,8 @@ use crate::workers::ConnectionIndex;
 const PER_S: usize = 200;
 
 /// The connections of one worker that wait for their turn. A session asks only once, and a
-/// gap of its user once more, so they are bounded by the connections and the gaps of a few seconds.
+/// gap of its user or a change of rules once more, so they are bounded by the connections and the gaps
+/// and changes of a few seconds.
 #[derive(Debug)]
 pub(super) struct Turns {
     waiting: VecDeque<(ConnectionIndex, ConnectionId, Close)>,

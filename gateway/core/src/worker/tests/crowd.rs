@@ -42,7 +42,7 @@ fn join(bench: &mut Bench, client: ConnectionIndex, recover: Recover, id: &str) 
 }
 
 /// A worker with one member, and the socket of the member.
-fn with_member(slow: Slow) -> (Bench, ConnectionIndex, Socket) {
+pub(super) fn with_member(slow: Slow) -> (Bench, ConnectionIndex, Socket) {
     let mut bench = Bench::with_presence(slow, Presence::Count);
     let (client, socket) = bench.connect();
     join(&mut bench, client, Recover::OptIn, "me");

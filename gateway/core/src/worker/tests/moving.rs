@@ -17,7 +17,6 @@ fn order(scope: Scope) -> MoveOrder {
             ..Settings::default()
         },
         connected_before: LATER,
-        namespaces: Namespaces::default(),
         connections_of_apps: [(app().id, 8)].into(),
     }
 }
@@ -117,11 +116,9 @@ fn a_client_stays_if_the_history_would_not_hold_what_it_misses() {
             client_history: Default::default(),
             is_durable: false,
         };
-        let order = MoveOrder {
-            namespaces: Namespaces::new(vec![namespace]),
-            ..order(Scope::Resuming)
-        };
-        let moved = bench.moves(9, order).len();
+        let rules = Input::Rules(Arc::new(Namespaces::new(vec![namespace]).into()));
+        bench.worker.handle(NOW, rules, &mut bench.effects);
+        let moved = bench.moves(9, order(Scope::Resuming)).len();
         assert_eq!(moved, expected, "{publications}, {bytes}, {age:?}");
     }
 }

@@ -15,7 +15,7 @@ use proto::time::UnixTime;
 use crate::body::RequestBody;
 use crate::context::Context;
 use crate::core::access;
-use crate::core::access::{Authorization, Principal};
+use crate::core::access::{Authorization, Caller, Principal};
 use crate::core::work::Party;
 use crate::problem::{Problem, refused};
 use crate::protocol::pusher::auth;
@@ -48,8 +48,7 @@ pub(super) fn of_backend<A: access::Action>(
     app: &App,
     channel: &ChannelName,
 ) -> Result<Authorization<A>, Problem> {
-    context
-        .caller(app, Principal::Backend)
+    Caller::new(app, &context.book(), Principal::Backend)
         .require(channel)
         .map_err(|rule| Problem::of_rule(channel, rule))
 }
@@ -80,7 +79,7 @@ pub(super) fn unknown_app() -> Problem {
 }
 
 /// Checks the signature of a request, which covers the path or its alias.
-pub(super) fn signed(
+pub(crate) fn signed(
     context: &Context,
     app: &App,
     head: &Parts,

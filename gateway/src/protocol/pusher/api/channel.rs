@@ -12,7 +12,7 @@ use axum::response::{Json, Response};
 use axum::routing::any;
 use bytes::Bytes;
 use proto::app::App;
-use proto::channel::{CACHE_AGE, ChannelName};
+use proto::channel::{Alphabet, CACHE_AGE, ChannelName};
 use proto::error::ErrorCode;
 use proto::message::{CachedEvent, ChannelCounts, QueryAnswer, QueryKind};
 use proto::namespace::Presence;
@@ -53,10 +53,8 @@ async fn describe(context: &Context, id: &str, name: &str, head: &Parts) -> Resu
     let channel = channel_name(name)?;
     let bad = |message| Problem::new(ErrorCode::BadRequest, message);
     let info = Info::parse(&parameter(&head.uri, "info").unwrap_or_default()).map_err(bad)?;
-    let rules = context
-        .config
-        .namespaces
-        .rules(&app.channel(channel.clone()));
+    let book = context.book();
+    let rules = book.rules(&app.channel(channel.clone()));
     info.check_app(&app)
         .and_then(|()| info.check(&channel, &rules))
         .map_err(bad)?;
@@ -76,10 +74,8 @@ pub(super) async fn attributes(
     channel: &ChannelName,
     info: Info,
 ) -> Result<Map<String, Value>, Problem> {
-    let rules = context
-        .config
-        .namespaces
-        .rules(&app.channel(channel.clone()));
+    let book = context.book();
+    let rules = book.rules(&app.channel(channel.clone()));
     let info = info.of(app, &rules);
     if info.is_empty() {
         return Ok(Map::new());
@@ -141,7 +137,7 @@ async fn counts(
     let key = of_backend::<ReadMembers>(context, app, channel)?
         .key()
         .clone();
-    let presence = context.config.namespaces.rules(&key).presence;
+    let presence = context.book().rules(&key).presence;
     match context.mesh.query(None, QueryKind::Channel { key }).await {
         Ok(QueryAnswer::Channel(counts)) => Ok(ChannelCounts {
             users: user_count(presence, counts.users, counts.subscribers),
@@ -191,7 +187,7 @@ async fn list_users(
     let app = authenticate_get(context, id, head)?;
     let authorization = of_backend::<ReadMembers>(context, &app, &channel_name(name)?)?;
     let key = authorization.key();
-    let Some(presence) = context.config.namespaces.rules(key).presence else {
+    let Some(presence) = context.book().rules(key).presence else {
         let message = format!(
             "{} is not a presence channel, so it has no user list",
             key.channel
@@ -257,7 +253,11 @@ pub(super) fn authenticate_get(
 }
 
 pub(super) fn channel_name(name: &str) -> Result<ChannelName, Problem> {
-    name.parse().map_err(|error| {
+    name_in(Alphabet::Basic, name)
+}
+
+pub(super) fn name_in(alphabet: Alphabet, name: &str) -> Result<ChannelName, Problem> {
+    ChannelName::new(name, alphabet).map_err(|error| {
         let message = format!("channel {name:?}: {error}");
         Problem::new(ErrorCode::BadRequest, message)
     })

@@ -19,7 +19,7 @@ use super::BODY_OVERHEAD;
 use super::access::{
     authenticate, check_body, unknown_app, {conclude, of_backend},
 };
-use super::channel::channel_name;
+use super::channel::{channel_name, name_in};
 use crate::answers::AnswerRoom;
 use crate::body::read_body;
 use crate::context::Context;
@@ -79,9 +79,9 @@ async fn read(context: &Context, id: &str, name: &str, head: &Parts) -> Result<B
         ),
         None => {
             let meant = format!("/apps/{id}/channels/{name}/history");
-            let (app, _) = authenticate(context, id, head, Some(&meant))?;
+            let (app, signed) = authenticate(context, id, head, Some(&meant))?;
             (
-                of_backend(context, &app, &channel_name(name)?)?,
+                of_backend(context, &app, &name_in(signed.alphabet, name)?)?,
                 Party::Backend,
             )
         }
@@ -113,10 +113,11 @@ async fn authorize(
     let app: Arc<App> = context.apps().by_id(id).cloned().ok_or_else(unknown_app)?;
     let grant = context.verify_token(&app, token).await?;
     context.admit_request(&app, Party::Clients)?;
+    let book = context.book();
     let (caller, channel) = (
         Caller {
             grant: Some(&grant),
-            ..context.caller(&app, Principal::Client)
+            ..Caller::new(&app, &book, Principal::Client)
         },
         channel_name(name)?,
     );
@@ -155,7 +156,7 @@ async fn clear(
     check_body(context, &signed, &body)?;
     match context
         .histories
-        .clear(of_backend(context, &app, &channel_name(name)?)?)
+        .clear(of_backend(context, &app, &name_in(signed.alphabet, name)?)?)
         .await
     {
         Ok(position) => Ok(json!({ "position": position.to_string() })),

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::pin::pin;
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
@@ -15,7 +14,7 @@ use futures_util::stream::{self, Stream, StreamExt};
 use proto::channel::{ChannelKey, ChannelName};
 use proto::error::ErrorCode;
 use proto::id::AppId;
-use proto::namespace::Namespaces;
+use proto::rules::RuleBook;
 use proto::shard::ShardId;
 use proto::time::UnixTime;
 use serde::Serialize;
@@ -102,13 +101,13 @@ async fn list(context: &Context, id: &str, head: &Parts) -> Result<Bytes, Proble
             found
         }
     };
-    let config = Arc::clone(&context.config);
+    let book = context.book();
     Ok(room
-        .encode(move || encode(&request, &config.namespaces, found, as_of))
+        .encode(move || encode(&request, &book, found, as_of))
         .await)
 }
 
-fn encode(request: &ListRequest, namespaces: &Namespaces, found: Listing, as_of: u64) -> Vec<u8> {
+fn encode(request: &ListRequest, book: &RuleBook, found: Listing, as_of: u64) -> Vec<u8> {
     #[derive(Serialize)]
     struct Attributes {
         #[serde(skip_serializing_if = "Option::is_none")]
@@ -134,12 +133,11 @@ fn encode(request: &ListRequest, namespaces: &Namespaces, found: Listing, as_of:
                        ..
                    }| {
         let presence = || {
-            namespaces
-                .rules(&ChannelKey {
-                    app: request.app.clone(),
-                    channel: name.clone(),
-                })
-                .presence
+            book.rules(&ChannelKey {
+                app: request.app.clone(),
+                channel: name.clone(),
+            })
+            .presence
         };
         let attributes = Attributes {
             subscription_count: request.info.subscription_count.then_some(subscribers),

@@ -12,9 +12,11 @@ use axum::response::{IntoResponse, Json, Response};
 use axum::routing::any;
 use hyper::body::Body as _;
 use proto::app::App;
+use proto::channel::Alphabet;
 use proto::error::ErrorCode;
 use proto::outcome::Operation;
 use proto::position::Position;
+use proto::rules::RuleBook;
 use serde_json::{Map, Value, json};
 
 use super::access::{check_body, signed, unknown_app};
@@ -176,12 +178,19 @@ impl Credential {
         }
     }
 
-    fn caller<'a>(&'a self, context: &'a Context, app: &'a App) -> Caller<'a> {
+    fn alphabet(&self) -> Alphabet {
         match self {
-            Self::Signature(_) => context.caller(app, Principal::Backend),
+            Self::Signature(signed) => signed.alphabet,
+            Self::Token(_) => Alphabet::Basic,
+        }
+    }
+
+    fn caller<'a>(&'a self, book: &'a RuleBook, app: &'a App) -> Caller<'a> {
+        match self {
+            Self::Signature(_) => Caller::new(app, book, Principal::Backend),
             Self::Token(grant) => Caller {
                 grant: Some(grant),
-                ..context.caller(app, Principal::Client)
+                ..Caller::new(app, book, Principal::Client)
             },
         }
     }
@@ -232,12 +241,11 @@ async fn publish_events(
     head: &Head<'_>,
     body: &[u8],
 ) -> Result<Response, Problem> {
-    let (party, caller) = (
-        head.credential.party(),
-        head.credential.caller(context, app),
-    );
+    let book = context.book();
+    let (party, caller) = (head.credential.party(), head.credential.caller(&book, app));
     let items = match head.kind {
-        Kind::Event => event::parse(body, app).map(|event| vec![Item { event, key: None }]),
+        Kind::Event => event::parse_in(head.credential.alphabet(), body, app)
+            .map(|event| vec![Item { event, key: None }]),
         Kind::Batch => event::parse_batch(body, app),
     };
     let items = items.map_err(|invalid| Problem::new(invalid.code, invalid.message))?;

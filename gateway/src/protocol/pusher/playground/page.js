@@ -359,19 +359,21 @@ ${subscription}`,
 
 /** @param {string} name */
 function centrifugeSnippet(name) {
-  if (!hasCentrifuge) return "// This app has no [apps.centrifuge] in its configuration. The default app of `dunlin dev` has it.";
+  if (!hasCentrifuge) return "// This app has centrifuge = false in its configuration.";
+  const [claims, header] = hasAppTokens ? [`subscribe: ["${name}"]`, `, kid: ${JSON.stringify(key)}`] : ["...claims", ""];
   const signer = kindOf(name) && `import { SignJWT } from "jose";
 
 // At your backend.
-const sign = (claims) => new SignJWT({ sub: "42", ...claims }).setProtectedHeader({ alg: "HS256" })
-  .setExpirationTime("1h").sign(new TextEncoder().encode("${key === "app-key" ? "token-secret" : "SECRET"}"));
+const sign = (${hasAppTokens ? "" : "claims"}) => new SignJWT({ sub: "42", ${claims} })
+  .setProtectedHeader({ alg: "HS256"${header} }).setExpirationTime("1h")
+  .sign(new TextEncoder().encode("${hasAppTokens && key === "app-key" ? "app-secret" : "SECRET"}"));
 `;
   const url = `${location.origin.replace(/^http/, "ws")}/app/${encodeURIComponent(key)}/connection/websocket`;
   return `import { Centrifuge } from "centrifuge";
 ${signer}
 // After a reconnect, the SDK fetches the missed messages by itself.
 const client = new Centrifuge("${url}"${signer && ", { getToken: sign }"});
-client.newSubscription("${name}"${signer && ", { getToken: sign }"})
+client.newSubscription("${name}"${signer && !hasAppTokens ? ", { getToken: sign }" : ""})
   .on("publication", ({ data }) => console.log(data))
   .subscribe();
 client.connect();`;
@@ -379,7 +381,7 @@ client.connect();`;
 
 /**
  * The key and id of the app, and the address of the dashboard.
- * @returns {Promise<{ key: string, id: string, dashboard: string | null, centrifuge: boolean }>}
+ * @returns {Promise<{ key: string, id: string, dashboard: string | null, centrifuge: boolean, app_tokens: boolean }>}
  */
 async function served() {
   for (let attempt = 0; ; attempt += 1) {
@@ -398,7 +400,7 @@ const ws = new Panel("ws", "WebSocket", "polite");
 const sse = new Panel("sse", "Server-sent events", "off");
 /** These are set when the server has answered. */
 let /** @type {string} */ channel, /** @type {string} */ key, /** @type {string} */ appId, /** @type {string} */ inspector;
-let hasCentrifuge = false, snippet = "terminal";
+let hasCentrifuge = false, hasAppTokens = false, snippet = "terminal";
 /** @type {(() => void)[]} */
 let open = [];
 /** @param {keyof Elements} id @returns {NodeListOf<HTMLButtonElement>} */
@@ -487,7 +489,7 @@ byId("copy").addEventListener("click", async () => {
 
 for (const panel of [ws, sse]) panel.state("connecting");
 served().then((found) => {
-  [key, appId, hasCentrifuge] = [found.key, found.id, found.centrifuge];
+  [key, appId, hasCentrifuge, hasAppTokens] = [found.key, found.id, found.centrifuge, found.app_tokens];
   inspector = `${found.dashboard}#channels/${found.id}/`;
   window.addEventListener("hashchange", () => follow(channelInHash()));
   follow(channelInHash());

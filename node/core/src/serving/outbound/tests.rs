@@ -20,6 +20,11 @@ fn gateway(incarnation: u64) -> GatewayRef {
     }
 }
 
+const DIGESTS: Digests = Digests {
+    partial: 77,
+    whole: 78,
+};
+
 fn node() -> NodeRef {
     NodeRef {
         id: "n".parse().unwrap(),
@@ -32,7 +37,7 @@ fn map() -> ShardMap {
 }
 
 fn outbound() -> Outbound {
-    Outbound::new(node(), 77, Arc::new(map()))
+    Outbound::new(node(), DIGESTS, Arc::new(map()))
 }
 
 fn publication(len: usize) -> Arc<Publication> {
@@ -123,7 +128,7 @@ fn the_leader_sends_map_changes_to_all_gateways() {
 #[test]
 fn beats_and_replies_contain_the_map_version_and_without_a_map_there_is_no_beat() {
     let nothing = ShardMap::unassigned(ClusterUuid(0), map().sharding);
-    let mut outbound = Outbound::new(node(), 77, Arc::new(nothing));
+    let mut outbound = Outbound::new(node(), DIGESTS, Arc::new(nothing));
     assert_eq!(outbound.beat(), None);
     let next = ShardMap {
         version: 9,

@@ -1,3 +1,5 @@
+use proto::channel::ChannelName;
+
 use super::*;
 use crate::budget::{Budget, Kind, Refused};
 
@@ -59,6 +61,49 @@ fn refused_clients_create_no_channel_by_joining_or_leaving_but_users_connect() {
     ask(&mut shard, 0, gateway(1), publish("of-backend", 1));
     for name in ["#server-to-user-42", "of-backend"] {
         assert!(shard.channels.get(&key(name)).is_some(), "{name}");
+    }
+}
+
+#[test]
+fn commands_are_refused_only_for_their_own_allowance_and_are_in_no_checkpoint() {
+    let session = ChannelKey {
+        channel: ChannelName::of_hashed_session([7; 64]),
+        ..key("c")
+    };
+    for (of_clients, of_commands, is_kept) in [
+        (Refused::All, Refused::None, true),
+        (Refused::None, Refused::All, false),
+    ] {
+        let mut shard = shard();
+        let Request::Join(usual) = join("c", 1, None) else {
+            unreachable!()
+        };
+        let key = session.clone();
+        ask(
+            &mut shard,
+            0,
+            gateway(1),
+            Request::Join(Join { key, ..usual }),
+        );
+        let refusals = Arc::new(Refusals {
+            of_clients,
+            of_commands,
+            ..Refusals::default()
+        });
+        shard.handle(Timestamp(0), Input::Refusals(refusals), &mut Vec::new());
+        let command = Request::Publish(Publish {
+            place: place(1),
+            key: session.clone(),
+            content: Content::new("e", "a token"),
+            accepted_at: UnixTime(0),
+            idempotency: None,
+        });
+        ask(&mut shard, 0, gateway(1), command);
+        let account = usage(&shard).of(Some(&session.app));
+        assert_eq!(account.get(Kind::Commands) > 0, is_kept);
+        assert_eq!(account.get(Kind::Repair), 0);
+        let written = rmp_serde::to_vec(&shard.checkpoint(Timestamp(0))).unwrap();
+        assert!(!String::from_utf8_lossy(&written).contains("a token"));
     }
 }
 

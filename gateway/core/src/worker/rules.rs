@@ -1,0 +1,33 @@
+//! Changes of namespaces while clients are connected.
+
+use std::io;
+use std::sync::Arc;
+
+use proto::channel::{ChannelKey, ChannelKind};
+use proto::rules::RuleBook;
+
+use super::channels::Channels;
+use super::clients::Clients;
+use crate::protocol::{Close, CloseReason};
+
+/// Later decisions use the new rules. A member has entered its channel as a listed or a counted one, so
+/// it connects again, in its turn, if that has changed.
+pub(super) fn replace<S: io::Write>(
+    clients: &mut Clients<S>,
+    channels: &mut Channels,
+    book: Arc<RuleBook>,
+) {
+    let old = std::mem::replace(&mut channels.book, Arc::clone(&book));
+    let has_changed = |(key, _): (&ChannelKey, bool)| {
+        key.channel.kind() == ChannelKind::Presence
+            && old.rules(key).presence != book.rules(key).presence
+    };
+    let members = clients
+        .staying()
+        .filter(|index| channels.hub.channels_of(*index).any(has_changed));
+    for index in Vec::from_iter(members) {
+        let message = "the setting presence of a channel has changed; connect again";
+        clients.close_in_turn(index, Close::new(CloseReason::GoingAway, message));
+    }
+    clients.config.book = book;
+}
