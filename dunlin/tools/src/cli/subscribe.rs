@@ -1,6 +1,6 @@
 //! `dunlin sub`: prints the messages of channels. Subscribes to public channels with
 //! server-sent events, and to private ones over WebSocket, signed with the app's
-//! secret. All other channels get a signed event stream, which is no member. After a lost
+//! secret. All other channels get an event stream with a credential. After a lost
 //! connection it resumes where it left off: it prints the missed messages, or reports the gap.
 
 use std::collections::BTreeMap;
@@ -13,11 +13,13 @@ use dunlin_config::exit::{Exit, Failure};
 use dunlin_config::values;
 use futures_util::SinkExt;
 use gateway::core::history::Rewind;
+use gateway::core::token::{self, Claims};
 use gateway::protocol::pusher::auth::ALL_NAMES;
 use hyper::StatusCode;
 use proto::channel::{ChannelKind, ChannelName};
 use proto::message::PAGE_MESSAGES_MAX;
 use proto::position::Position;
+use proto::time::UnixTime;
 use serde_json::Value;
 use tokio::sync::mpsc;
 
@@ -39,6 +41,8 @@ const SILENCE: Duration = Duration::from_secs(90);
 const PRINT_QUEUE: usize = 4_096;
 /// Silence after which the client pings the server.
 const PING: Duration = Duration::from_secs(30);
+/// A stream ends with its token, and the channel of a user cannot be resumed.
+const TOKEN_LIFE_S: u64 = 86_400;
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -82,14 +86,15 @@ enum Report {
     Note(String),
 }
 
+fn needs_signed_stream(channel: &ChannelName) -> bool {
+    !channel.format().is_one() || channel.kind() == ChannelKind::Presence
+}
+
 async fn subscribe(options: &Options, target: &Target) -> Result<(), Failure> {
     let (reports, mut printing) = mpsc::channel(PRINT_QUEUE);
     let all = options.channels.iter().cloned();
-    let needs_signed_stream = |channel: &ChannelName| {
-        !channel.format().is_one()
-            || matches!(channel.kind(), ChannelKind::Presence | ChannelKind::User)
-    };
-    let (signed, basic): (Vec<_>, Vec<_>) = all.partition(needs_signed_stream);
+    let (of_users, others): (Vec<_>, Vec<_>) = all.partition(|channel| channel.user().is_some());
+    let (signed, basic): (Vec<_>, Vec<_>) = others.into_iter().partition(needs_signed_stream);
     let (private, public): (Vec<_>, Vec<_>) = basic
         .into_iter()
         .partition(|channel| channel.kind() != ChannelKind::Public);
@@ -107,13 +112,17 @@ async fn subscribe(options: &Options, target: &Target) -> Result<(), Failure> {
     for channels in public
         .chunks(STREAM_CHANNELS)
         .chain(signed.chunks(STREAM_CHANNELS))
+        .chain(of_users.chunks(1))
     {
-        let is_signed = needs_signed_stream(&channels[0]);
+        let credential = match channels[0].user() {
+            Some(user) => Some(Credential::TokenOf(user.into())),
+            None => needs_signed_stream(&channels[0]).then_some(Credential::Signature),
+        };
         let source = Source::Stream(Stream {
             query: stream_query(channels, rewind),
-            is_signed,
             last_event_id: options.after.map(|position| position.to_string()),
-            fallback: (!is_signed).then(|| socket(channels)),
+            fallback: credential.is_none().then(|| socket(channels)),
+            credential,
             is_forbidden: false,
         });
         connections.spawn(reconnect_until_refused(
@@ -197,10 +206,17 @@ enum Source {
     Socket(Socket),
 }
 
-/// Public channels, as an event stream.
+/// What opens the channels of an event stream that are not public.
+enum Credential {
+    Signature,
+    /// A stream gets the channel of a user only as that user.
+    TokenOf(String),
+}
+
+/// Channels as an event stream.
 struct Stream {
     query: String,
-    is_signed: bool,
+    credential: Option<Credential>,
     /// The cursor to resume from.
     last_event_id: Option<String>,
     /// For an app whose public channels need a signature too. `None` once a stream has opened.
@@ -285,13 +301,22 @@ impl Stream {
                 .iter()
                 .map(|id| format!("&last_event_id={id}")),
         );
-        let target = match self.is_signed {
-            true => signed_target(
+        let target = match &self.credential {
+            Some(Credential::Signature) => signed_target(
                 &server.app,
                 &path,
                 &format!("{query}&{}={}", ALL_NAMES.0, ALL_NAMES.1),
             ),
-            false => format!("{path}?{query}"),
+            Some(Credential::TokenOf(user)) => {
+                let claims = Claims {
+                    exp: UnixTime::now().secs() + TOKEN_LIFE_S,
+                    sub: Some(user.clone()),
+                    ..Claims::default()
+                };
+                let token = token::issue(&server.app.key, &server.app.secret, &claims);
+                format!("{path}?{query}&token={token}")
+            }
+            None => format!("{path}?{query}"),
         };
         let response = connection.get(&target).await?;
         self.is_forbidden = response.status() == StatusCode::FORBIDDEN;
