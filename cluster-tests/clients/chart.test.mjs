@@ -367,7 +367,7 @@ withHelm("a plain app can turn Centrifuge off or ask for its bare paths, and nod
     assert.equal(find(all, "Ingress", "gateway").spec.rules[0].http.paths.length, expected);
   }
   const all = await objects({ values: { "gateway.existingSecret": "own", namespaces: [{ match: "a", client_history: "none" }] } });
-  assert.match(JSON.stringify(find(all, "ConfigMap", "node")), /client_history/);
+  assert.match(JSON.stringify(find(all, "StatefulSet", "node")), /client_history/);
 });
 
 withHelm("invalid settings of issuers, Centrifuge and client_history are refused", async () => {

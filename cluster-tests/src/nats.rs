@@ -291,6 +291,10 @@ impl Folder {
             STARTED.fetch_add(1, Ordering::Relaxed)
         );
         let path = std::env::temp_dir().join(name);
+        // A test that was killed leaves its folder, and process ids repeat.
+        if path.exists() {
+            fs::remove_dir_all(&path)?;
+        }
         fs::create_dir_all(&path)?;
         Ok(Self(path))
     }

@@ -19,6 +19,7 @@ test("`dunlin upgrade` lists what takes effect, and nothing does before", async 
   assert.equal(await inForce(), "200,false");
   const isListed = async () => /takes effect:\n.*client_history = "none".*room\*.*\n.*Centrifuge protocol for 1 app/.test((await nodes[0].command("upgrade")).stdout);
   await patiently("the list", isListed);
+  assert.match(nodes[0].log, /the gateways' file needs these keys.*client_history/);
   await gateway.restart(older);
   assert.equal(await inForce(), "200,false");
   await gateway.restart(newer);

@@ -256,7 +256,7 @@ async fn wrong_command_lines_are_usage_errors_and_keep_secrets() -> Result<()> {
         &["frobnicate"][..],
         &["sub"],
         &["dev", "--listen", "here"],
-        &["pub", "a b"],
+        &["pub", "a\tb"],
         &["sub", "a", "--url", "ftp://x"],
     ] {
         let ended = run(arguments).await?;

@@ -2,6 +2,7 @@
 
 use anyhow::Result;
 use cluster_tests::cluster::Cluster;
+use cluster_tests::eventually;
 use cluster_tests::nats::Folder;
 use cluster_tests::process::Dev;
 
@@ -28,30 +29,27 @@ fn lines_with(log: &str, text: &str) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn each_role_names_the_keys_of_namespaces_that_belong_in_the_other_file() -> Result<()> {
+async fn only_the_keys_that_the_nodes_lack_are_named() -> Result<()> {
     let (mut cluster, folder) = (Cluster::empty(&["n1"]).await?, Folder::new()?);
-    let file = folder.file("both.toml", NAMESPACES)?;
-    let config = ["--config", &file.to_string_lossy()];
+    let equal = folder.file("equal.toml", NAMESPACES)?;
+    let other = folder.file("other.toml", &NAMESPACES.replace("= 60", "= 61"))?;
+    let config = ["--config", &equal.to_string_lossy()];
     cluster.add_node("n1", &config).await?;
     cluster.add_gateway("g1", &config).await?;
-    cluster.add_gateway("g2", &[]).await?;
-    for (log, file, keys) in [
-        (
-            cluster.node("n1").log(),
-            "the gateways' configuration file",
-            ": client_history (support-*), presence (live-*), slow (support-*, live-*)",
-        ),
-        (
-            cluster.gateway("g1").log(),
-            "the nodes' configuration file",
-            ": ack (support-*), history_age_s (support-*), history_bytes (live-*), history_publications (live-*), standby (live-*)",
-        ),
-    ] {
-        let lines = lines_with(&log, "[[namespaces]]");
-        let is_right = |line: &String| line.contains(file) && line.ends_with(keys);
-        assert!(matches!(&lines[..], [line] if is_right(line)), "{log}");
+    cluster
+        .add_gateway("g2", &["--config", &other.to_string_lossy()])
+        .await?;
+    let named = |log: String| lines_with(&log, "[[namespaces]]");
+    let lines = eventually("the gateway names its key", async || {
+        Some(named(cluster.gateway("g2").log())).filter(|lines| !lines.is_empty())
+    })
+    .await;
+    let is_right =
+        |line: &String| line.contains("history_age_s = 61") && line.contains("support-*");
+    assert!(matches!(&lines[..], [line] if is_right(line)), "{lines:?}");
+    for log in [cluster.node("n1").log(), cluster.gateway("g1").log()] {
+        assert_eq!(named(log), [""; 0]);
     }
-    assert!(!cluster.gateway("g2").log().contains("[[namespaces]]"));
     Ok(())
 }
 

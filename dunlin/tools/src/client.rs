@@ -460,7 +460,7 @@ fn title(page: &str) -> Option<String> {
     clippy::disallowed_methods,
     reason = "shell: requests are signed with the time"
 )]
-fn now() -> UnixTime {
+pub(crate) fn now() -> UnixTime {
     UnixTime::now()
 }
 

@@ -145,11 +145,8 @@ fn authorize(
     let book = attempt.context.book();
     let caller = Caller {
         grant,
-        proof: if is_signed {
-            Proof::Approval
-        } else {
-            Proof::None
-        },
+        // Unlike an approval, an order opens no channel of a user. A stream gets that only with a token.
+        proof: if is_signed { Proof::Order } else { Proof::None },
         ..Caller::new(app, &book, Principal::Client)
     };
     let authorize = |(channel, cursor): (&ChannelName, &Option<Position>)| {

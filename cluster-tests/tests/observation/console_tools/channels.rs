@@ -209,7 +209,7 @@ async fn serves_wide_names(site: &Site) -> Result<()> {
             .await?;
     }
     operator
-        .fails(&format!("test-event {name}"), 64, "cannot contain ':'")
+        .prints(&format!("test-event {name}"), &["published"])
         .await
 }
 

@@ -19,12 +19,11 @@ use hyper::StatusCode;
 use proto::channel::{ChannelKind, ChannelName};
 use proto::message::PAGE_MESSAGES_MAX;
 use proto::position::Position;
-use proto::time::UnixTime;
 use serde_json::Value;
 use tokio::sync::mpsc;
 
 use super::{ServerArguments, Target};
-use crate::client::signed_target;
+use crate::client::{now, signed_target};
 use crate::follow::{End, Never, message, next_bytes, next_frame, open_socket, opened};
 use crate::terminal::{json as safe_json, note, printable};
 use crate::wire::event_stream::Parser;
@@ -309,7 +308,7 @@ impl Stream {
             ),
             Some(Credential::TokenOf(user)) => {
                 let claims = Claims {
-                    exp: UnixTime::now().secs() + TOKEN_LIFE_S,
+                    exp: now().secs() + TOKEN_LIFE_S,
                     sub: Some(user.clone()),
                     ..Claims::default()
                 };
