@@ -120,7 +120,7 @@ pub struct Namespace {
     pub is_durable: bool,
 }
 
-/// Clients of Mastodon cannot resume, and nobody reads the commands of a session again.
+/// For the channels of Mastodon, whose clients cannot resume, and for the commands of sessions.
 static WITHOUT_HISTORY: Namespace = Namespace {
     pattern: String::new(),
     app: None,

@@ -142,7 +142,7 @@ async fn perform(id: &str, verb: &str, mut request: ChangeRequest) -> Result<Res
 enum SideEffect {
     /// The app loses `[apps.centrifuge]`.
     TableRemoved,
-    /// The app gets `[apps.centrifuge]`, so this one is no longer the only stored app with it.
+    /// The app gets `[apps.centrifuge]`. The id is that of the only other stored app with this table.
     SecondTable(AppId),
 }
 

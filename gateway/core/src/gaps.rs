@@ -17,7 +17,7 @@ pub enum GapKind {
 }
 
 impl GapKind {
-    /// `namespaces` are those of the nodes. `resumes`: the gap answers the cursor of a client.
+    /// `resumes`: the gap answers the cursor of a client.
     pub fn of(book: &RuleBook, key: &ChannelKey, reason: GapReason, resumes: bool) -> Self {
         match reason {
             GapReason::NewEpoch if book.rules(key).standby == Standby::None => Self::Reset,

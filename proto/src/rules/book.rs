@@ -9,7 +9,7 @@
 //! | `presence`, `slow` | what the gateway's entry states; otherwise `count` or `gap` if any node says so |
 //!
 //! So a rolling change restricts with the first node, and relaxes with the last. Before format 3,
-//! nodes do not send the last two rows, and clients are told about the history of the gateway's file.
+//! nodes do not send the last two rows, and the gateway's own file decides whether it offers recovery.
 
 use std::sync::Arc;
 

@@ -11,8 +11,7 @@
 //! no blank line of their own.
 //!
 //! Channel names have the [basic alphabet](proto::channel::Alphabet::Basic), unless a backend signs
-//! the request. Clients receive a
-//! binary payload as base64, and no tags.
+//! the request. Clients receive a binary payload as base64, and no tags.
 
 use std::borrow::Cow;
 use std::fmt::Write;
