@@ -116,10 +116,11 @@ async fn await_apps(config: &Config, mut shutdown: watch::Receiver<bool>) -> boo
             .wait_for(|apps| !apps.is_partial || apps.iter().next().is_some())
             .await;
         let mut undeclared = apps.borrow().undeclared;
+        // The last batch takes as long as the others, because each change costs time for all apps.
+        let time_limit = APPS_TIMEOUT + std::time::Duration::from_millis(5 * undeclared as u64);
         while undeclared > 0 {
             let cause = format!("the cluster has not stored the webhooks of {undeclared} apps yet");
             conditions::raise(WAITING_FOR_APPS, "", cause);
-            let time_limit = APPS_TIMEOUT + std::time::Duration::from_millis(2 * undeclared as u64);
             let progress = async {
                 apps.wait_for(|apps| apps.undeclared < undeclared)
                     .await

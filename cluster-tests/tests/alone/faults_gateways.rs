@@ -119,6 +119,9 @@ async fn a_gateway_that_hung_continues_with_a_new_incarnation() -> Result<()> {
 #[tokio::test]
 async fn no_gateway_is_declared_gone_because_the_bus_was_away() -> Result<()> {
     let mut cluster = Cluster::start().await?;
+    // A new cluster can still be spreading its shards.
+    cluster.protected().await;
+    let moves = cluster.sum_at_nodes("dunlin_shard_moves_total").await?;
     cluster.nats.kill();
     lasts(STANDS).await;
     cluster.nats.restart().await?;
@@ -134,7 +137,10 @@ async fn no_gateway_is_declared_gone_because_the_bus_was_away() -> Result<()> {
     lasts(BURIED + Duration::from_secs(2)).await;
     assert_eq!(gone(&cluster).await?, 0.0);
     // Nodes keep their shards as well, because moving them would not help.
-    assert_eq!(cluster.sum_at_nodes("dunlin_shard_moves_total").await?, 0.0);
+    assert_eq!(
+        cluster.sum_at_nodes("dunlin_shard_moves_total").await?,
+        moves
+    );
     for gateway in cluster.gateways.values() {
         let lives = metric_at(&gateway.admin, "dunlin_declared_gone_total", &[]).await?;
         assert_eq!(lives, 0.0);
