@@ -191,7 +191,11 @@ test("stored apps and their webhook jobs are described", async (t) => {
   await refused(400, "listJobs", { state: "absent" });
   for (const action of ["retryJobs", "deleteJobs"]) await change(action, { body: { filter } });
   assert.ok((await refused(409, "changeApp", { id, verb: "remove", body: { expect: "stale" } })).plan);
-  await change("changeApp", { id, verb: "set", body: { client_events: true } });
+  await change("changeApp", { id, verb: "set", body: { client_events: true, revocable_for_s: 600 } });
+  await eventually("a revocable app", async () => (await send("revokeUser", { body: { app: id, user: "42", plan: true } })).ok, PATIENT);
+  assert.ok((await change("revokeUser", { body: { app: id, user: "42", block_s: 60 } })).blocked_until);
+  await served("inspectUser", { app: id, id: "42" }, { holds: ({ restrictions }) => restrictions.blocked_until });
+  await refused(400, "revokeUser", { body: { app: app.id, user: "42" } });
   for (const verb of ["rotate", "finish-rotation", "disable", "enable", "remove", "add"]) await change("changeApp", { id, verb });
 });
 

@@ -19,6 +19,7 @@ const EXCUSED = {
   "no namespace requires a standby": ["no_standby", "unprotected"],
   "a new server has the latest format": ["upgrade_pending"],
   "no app has an issuer": ["keys_unavailable"],
+  "no app revokes tokens or limits users; access/revocation.test.mjs has such apps": ["revokeUser 200", "user_limit", "revoked_token", "blocked_user", "revocations_full"],
   "it takes 131,072 keys": ["idempotency_full"],
 };
 /** Responses that need an app of apps.toml, by its id. They are excused if the server does not have that app. */
@@ -131,6 +132,7 @@ const USUAL = {
   publishBatch: { body: { batch: [event, { ...event, channel: "openapi-2" }] } },
   listUsers: { path: { channel: "presence-openapi" } },
   terminateConnections: { body: {} },
+  revokeUser: { body: {} },
   clearHistory: { body: {} },
   openEventStream: { query: { channel: ["openapi"] }, read: (response) => beginning(response, "id: ") },
 };
@@ -254,7 +256,7 @@ test("[P92] the described responses contain what is required, and nothing else",
 });
 
 test("[P92] valid requests are served", async (t) => {
-  for (const { id } of operations) await ask(id);
+  for (const { id } of operations) await ask(id, { beyond: id === "revokeUser" }, id === "revokeUser" ? "400 bad_request" : undefined);
   for (const { id } of operations.filter(({ method }) => method === "OPTIONS")) await ask(id, { of: nobody });
   const room = channelName("presence-cache-");
   const raw = new RawClient(t);
@@ -445,10 +447,10 @@ test("[P92] unknown, too large, conflicting and forbidden requests are refused",
   const large = { ...event, data: "x".repeat(100 * 1024 + 1) };
   await ask("publish", { body: large }, "413 too_large");
   await ask("publishBatch", { body: { batch: [event, large] } }, "413 too_large");
-  for (const id of ["terminateConnections", "clearHistory"]) await ask(id, { body: large }, "413 too_large");
-  for (const id of ["publish", "publishBatch", "terminateConnections", "clearHistory"]) {
+  for (const id of ["terminateConnections", "revokeUser", "clearHistory"]) await ask(id, { body: large }, "413 too_large");
+  for (const id of ["publish", "publishBatch", "terminateConnections", "revokeUser", "clearHistory"]) {
     await ask(id, { headers: { "Content-Encoding": "br" } }, "415 unsupported_encoding");
-    await ask(id, { headers: { "Content-Encoding": "identity" } });
+    if (id !== "revokeUser") await ask(id, { headers: { "Content-Encoding": "identity" } });
   }
   const headers = { "Idempotency-Key": channelName() };
   for (const [id, body] of [["publish", event], ["publishBatch", { batch: [event] }]]) {
@@ -545,7 +547,7 @@ test("[P92] everything in the description has occurred or is excused", () => {
   assert.deepEqual(missing.map(({ name }) => name), [], "responses that did not occur");
   const needed = absent.map(({ name, code }) => code ?? name);
   assert.deepEqual(excused.filter((excuse) => !needed.includes(excuse)), [], "unnecessary excuses");
-  const sent = operations.flatMap(({ id, parameters, security }) =>
+  const sent = operations.filter(({ id }) => !excused.includes(`${id} 200`)).flatMap(({ id, parameters, security }) =>
     [...parameters.map(({ name }) => name), ...security.flatMap(Object.keys)].map((name) => `${id} ${name}`));
   assert.deepEqual(sent.filter((name) => !came.has(name)), [], "parameters and credentials that no request used");
 });

@@ -12,6 +12,7 @@
 // Call it before the first subscribe. A channel's `dunlin:gap` handlers get
 // { channel, reason, earliest, latest } where something is missing. Its
 // `dunlin:truncated` handlers are called before a rewind that lacks its beginning.
+// After a token was revoked, it connects again until the backend's token is valid.
 //
 // It uses internals of pusher-js, because pusher-js removes fields that it does
 // not know from frames, and `position` is one of them. Tested with 8.6.
@@ -61,6 +62,24 @@ export function resume(pusher) {
     return pusher.subscribe(name);
   }
 
+  /** @type {ReturnType<typeof setTimeout> | undefined} */
+  let retry;
+  let attempt = 0, revokedAt = 0;
+  const disconnect = pusher.disconnect.bind(pusher);
+  pusher.disconnect = () => {
+    clearTimeout(retry);
+    disconnect();
+  };
+
+  /** New tokens are refused for some seconds too, and pusher-js does not repeat a subscription. */
+  function reconnectLater() {
+    if (pusher.connection.state === "disconnected") return;
+    if (Date.now() - revokedAt > 30_000) attempt = 0;
+    revokedAt = Date.now();
+    pusher.disconnect();
+    retry = setTimeout(() => pusher.connect(), Math.min(1_000 * 2 ** attempt++, 5_000) * (0.75 + Math.random() / 4));
+  }
+
   /**
    * Runs after pusher-js has called the handlers of the application.
    *
@@ -82,6 +101,8 @@ export function resume(pusher) {
       const gap = inner();
       move(gap.channel, parsePosition(gap.latest));
       pusher.channel(gap.channel)?.emit("dunlin:gap", gap);
+    } else if (frame.event === "dunlin:token_revoked") {
+      reconnectLater();
     }
   }
 

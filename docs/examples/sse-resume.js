@@ -68,7 +68,10 @@ export function resume(url, { token: newToken } = {}) {
     // A proxy without a route answers 404 too, but not in JSON.
     const isUnknownApp = response.status === 404 && response.headers.get("content-type")?.startsWith("application/json");
     if (isUnknownApp || [400, 401, 403, 409].includes(response.status)) {
-      emit("refused", await response.text());
+      const answer = await response.text();
+      // For some seconds after a revocation, new tokens are refused too.
+      if (newToken && answer.includes('"revoked_token"')) return void (token = "");
+      emit("refused", answer);
       return stream.close();
     }
     if (!response.body || !response.headers.get("content-type")?.startsWith("text/event-stream")) return request.abort();

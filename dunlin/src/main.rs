@@ -100,6 +100,8 @@ enum Command {
     TestEvent(cli::console::test_event::Options),
     /// Close all connections of a user, in all protocols. Needs cluster:admin, and the admin address of a node or a server.
     Disconnect(cli::console::disconnect::Options),
+    /// Revoke the tokens of a user, or block the user. Needs cluster:admin, and the admin address of a node or a server.
+    Revoke(cli::console::revoke::Options),
     /// Store the state and the settings of all processes in an archive, without secrets and content.
     SupportBundle(cli::console::bundle::Options),
     /// List, drain, remove or recover the nodes of a cluster, or check a change of them.
@@ -216,6 +218,7 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Explain(options) => cli::console::explain::run(&options),
         Command::TestEvent(options) => cli::console::test_event::run(&options),
         Command::Disconnect(options) => cli::console::disconnect::run(&options),
+        Command::Revoke(options) => cli::console::revoke::run(&options),
         Command::SupportBundle(options) => cli::console::bundle::run(&options),
         Command::Nodes(options) => cli::nodes::run(&options),
         Command::Shards(options) => cli::shards::run(&options),

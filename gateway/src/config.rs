@@ -99,6 +99,8 @@ pub struct Limits {
     /// Connections that are not clients yet or never will be: those of backends, and those
     /// that have not sent a complete request.
     pub requests_max: usize,
+    /// Connections of one user, for Mastodon and for apps without a limit of their own.
+    pub connections_per_user_max: Option<u32>,
     /// Limits of one connection.
     pub connection: connection::Limits,
     /// The sizes of buffers.
@@ -117,6 +119,7 @@ impl Default for Limits {
             },
             trusted_proxies: Vec::new(),
             requests_max: 4_096,
+            connections_per_user_max: None,
             connection: connection::Limits::default(),
             shares: Shares::of(None),
         }

@@ -21,7 +21,8 @@ use crate::backends::Backends;
 use crate::config::{Config, Mode};
 use crate::core::address::client_address;
 use crate::core::admission::Refusal;
-use crate::core::token::{Grant, Purpose};
+use crate::core::admission::users::UserCounts;
+use crate::core::token::{self, Grant, Purpose};
 use crate::core::work::Party;
 use crate::history::Histories;
 use crate::work::SharedLedger;
@@ -43,6 +44,7 @@ pub(crate) struct Context {
     pub(crate) format: watch::Receiver<Format>,
     pub(crate) book: watch::Receiver<Arc<RuleBook>>,
     pub(crate) admission: SharedAdmission,
+    pub(crate) users: UserCounts,
     /// Limits the bodies of all requests together.
     pub(crate) bodies: SharedLedger,
     /// Limits the answers that are being built or written.
@@ -62,13 +64,19 @@ impl Context {
 
     /// Returns what a token of this app allows. Counts an invalid token.
     pub(crate) async fn verify_token(&self, app: &App, token: &str) -> Result<Grant, Problem> {
-        self.tokens
-            .verify(Purpose::App, app, token)
-            .await
-            .map_err(|error| {
-                self.metrics.count_auth_failure(error.reason());
-                Problem::of_token(&error)
-            })
+        let verified = self.tokens.verify(Purpose::App, app, token).await;
+        verified.map_err(|error| self.refuse_token(&error))
+    }
+
+    /// Checks that a token was not revoked while its request has waited for a body or for an owner.
+    pub(crate) async fn confirm_token(&self, app: &App, grant: &Grant) -> Result<(), Problem> {
+        let admitted = self.tokens.admit(app, grant).await;
+        admitted.map_err(|error| self.refuse_token(&error))
+    }
+
+    fn refuse_token(&self, error: &token::Error) -> Problem {
+        self.metrics.count_auth_failure(error.reason());
+        Problem::of_token(error)
     }
 
     /// The address of a client, behind the trusted proxies.

@@ -113,6 +113,7 @@ use proto::format::Format;
 use proto::inspection::{Answer, Question};
 use proto::message::{QueryAnswer, QueryKind};
 use proto::shard::ShardId;
+use proto::standing::{Revocation, Standing};
 pub use publisher::Publisher;
 pub use recorder::Recorder;
 use tokio::sync::{Notify, watch};
@@ -142,6 +143,7 @@ pub struct Gateway {
 #[derive(Debug, Clone)]
 pub struct Inspector {
     mesh: mesh::Handle,
+    standings: watch::Receiver<Arc<core::standings::Standings>>,
 }
 
 impl Inspector {
@@ -180,6 +182,23 @@ impl Inspector {
     /// The owner of the channel has not confirmed it.
     pub async fn disconnect(&self, user: ChannelKey) -> Result<(), ErrorCode> {
         self.mesh.disconnect(user).await
+    }
+
+    /// Changes the standing of the user that has this channel, at all gateways.
+    ///
+    /// # Errors
+    /// The owner of the channel has refused, or has not confirmed it.
+    pub async fn revoke(
+        &self,
+        user: ChannelKey,
+        change: Revocation,
+    ) -> Result<Standing, ErrorCode> {
+        self.mesh.revoke(user, change).await
+    }
+
+    /// The standing of the user that has this channel, in the copy of this gateway.
+    pub fn standing(&self, user: &ChannelKey) -> Option<Standing> {
+        self.standings.borrow().of(user)
     }
 }
 

@@ -15,6 +15,7 @@ use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
 use crate::backends::Backends;
+use crate::core::admission::users::UserCounts;
 use crate::core::work::Resource;
 use crate::history::Histories;
 use crate::protocol::Frontends;
@@ -65,6 +66,7 @@ pub async fn start(
     let (ready, is_ready) = watch::channel(false);
     let inspector = Inspector {
         mesh: seeker.handle(),
+        standings: seeker.standings(),
     };
     let hurry = Arc::new(Notify::new());
     let needs_apps = frontends.iter().any(|frontend| frontend.needs_apps());
@@ -196,8 +198,9 @@ async fn serve(
             metrics.history_reads.clone(),
             answers.clone(),
         ),
-        Tokens::new(Arc::clone(&metrics)),
+        Tokens::new(mesh.standings(), Arc::clone(&metrics)),
     );
+    let users = UserCounts::new(config.limits.connections_per_user_max);
     let environment = worker::Environment {
         config: Arc::clone(&config),
         mesh: mesh.handle(),
@@ -205,6 +208,7 @@ async fn serve(
         frontends: frontends.clone(),
         histories: histories.clone(),
         tokens: tokens.clone(),
+        users: users.clone(),
         book: Arc::clone(&book.borrow()),
     };
     for number in 0..config.workers.clamp(1, core::workers::WORKERS_MAX) {
@@ -242,6 +246,7 @@ async fn serve(
         config: Arc::clone(&config),
         mesh: mesh.handle(),
         admission: mesh.admission(),
+        users,
         histories,
         tokens: tokens.clone(),
         format,

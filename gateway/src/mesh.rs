@@ -21,6 +21,7 @@ use proto::{codec, probe};
 use proto_bus::Subscription;
 use proto_bus::conditions::{self, of_gateways::FOREIGN_NODES};
 use proto_bus::ticks::{self, Ticker};
+use standings::StandingsOutput;
 use tokio::sync::{mpsc, watch};
 
 use crate::admission::SharedAdmission;
@@ -28,6 +29,7 @@ use crate::config::Config;
 use crate::core::edge::{BEAT, Edge, Effect, Input};
 use crate::core::requests::batches;
 use crate::core::shortcut::Shortcut;
+use crate::core::standings::Standings;
 use crate::core::step::Step;
 use crate::core::uplink::Ticket;
 use crate::core::worker;
@@ -40,6 +42,7 @@ mod handle;
 mod output;
 mod rebalancing;
 mod seeker;
+mod standings;
 
 pub(crate) use handle::Handle;
 pub(crate) use seeker::Seeker;
@@ -72,6 +75,7 @@ pub(crate) struct Mesh {
     edge: Edge,
     /// The rules that the workers have.
     book: Arc<RuleBook>,
+    standings: StandingsOutput,
     callers: Callers,
     /// Those of the present round.
     requests: BTreeMap<NodeId, Vec<Request>>,
@@ -92,6 +96,11 @@ impl Mesh {
 
     pub(crate) fn handle(&self) -> Handle {
         self.handle.clone()
+    }
+
+    /// The standings of users.
+    pub(crate) fn standings(&self) -> watch::Receiver<Arc<Standings>> {
+        self.standings.subscribe()
     }
 
     /// Admits clients.
@@ -121,6 +130,7 @@ impl Mesh {
         let mut tick = Ticker::for_traffic(TICK, ticks::QUIET_STEP);
         let (mut rebalance, mut turn) = (ticks::every(crate::core::rebalance::TICK), 0);
 
+        self.edge = self.edge.with_workers(workers.len());
         let mut effects = Vec::new();
         let mut map_version = self.edge.map_version();
 
@@ -176,17 +186,20 @@ impl Mesh {
         }
     }
 
-    /// Passes on what the bus has set.
+    /// Passes on what the bus and the apps have set.
     fn follow_settings(&mut self) {
+        self.standings.follow_apps(&mut self.edge);
         self.edge.set_payload_limit(self.output.bus.payload_limit());
     }
 
     /// Takes a message and those that are queued behind it.
     fn receive(&mut self, first: bytes::Bytes, source: Source, effects: &mut Vec<Effect>) {
-        let now = Timestamp::now();
         let mut next = Some(first);
         let mut room = ROUND;
         while let Some(bytes) = next {
+            // For each message, because the process can be frozen between two, and its leases end.
+            let now = Timestamp::now();
+            self.edge.set_clock(now, UnixTime::now);
             self.receive_one(now, &bytes, &source, effects);
             room -= 1;
             next = match source {
@@ -280,6 +293,10 @@ impl Mesh {
                     .await;
             }
         }
+        (self
+            .standings
+            .pass(&self.edge, workers, &self.output.metrics))
+        .await;
         let subscriptions = &self.output.metrics.subscriptions;
         subscriptions
             .active_channels

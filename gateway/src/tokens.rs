@@ -1,20 +1,23 @@
 //! Shell: verifies tokens by the wall clock, with the key sets that this gateway has fetched. A token
-//! with an unknown key waits for the next fetch, so the rotation of a key refuses no client.
+//! with an unknown key waits for the next fetch, so the rotation of a key refuses no client. One of
+//! a revocable app waits until the standing of its user is known.
 
 mod fetching;
 pub mod pem;
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use proto::app::App;
 use proto::console::Event;
 use proto::outcome::Operation;
-use proto::time::UnixTime;
+use proto::time::{Timestamp, UnixTime};
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::timeout;
 
+use crate::core::standings::Standings;
 use crate::core::token::key_set::{KeySet, PATIENCE};
 use crate::core::token::{self, Error, Grant, MissingKey, Purpose, Verified, Verify};
 use crate::metrics::Metrics;
@@ -24,10 +27,14 @@ pub use fetching::fetch;
 /// Most tokens that wait for each key set. Anyone can send tokens with invented keys.
 const WAITING_MAX: usize = 1_024;
 
+/// How long a token waits for the standing of its user. Centrifuge's SDKs give up after 5 s.
+const STANDING_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// The key sets of all apps. Clones share them.
 #[derive(Debug, Clone)]
 pub(crate) struct Tokens {
     sources: watch::Sender<HashMap<Arc<str>, Arc<Source>>>,
+    standings: watch::Receiver<Arc<Standings>>,
     metrics: Arc<Metrics>,
 }
 
@@ -52,20 +59,46 @@ impl Default for Source {
 }
 
 impl Tokens {
-    pub(crate) fn new(metrics: Arc<Metrics>) -> Self {
+    pub(crate) fn new(standings: watch::Receiver<Arc<Standings>>, metrics: Arc<Metrics>) -> Self {
         Self {
             sources: watch::Sender::default(),
+            standings,
             metrics,
         }
     }
 
-    /// Checks a token. Returns at once, unless its key is unknown.
+    /// Checks a token. Returns at once, unless its key or the standing of its user is unknown.
     pub(crate) async fn verify(
         &self,
         purpose: Purpose,
         app: &App,
         token: &str,
     ) -> Result<Grant, Error> {
+        let grant = self.read_grant(purpose, app, token).await?;
+        self.admit(app, &grant).await?;
+        Ok(grant)
+    }
+
+    /// Checks that a valid token is not revoked, and that its user is not blocked.
+    pub(crate) async fn admit(&self, app: &App, grant: &Grant) -> Result<(), Error> {
+        let admit = |standings: &Standings| standings.admit(app, grant, Timestamp::now());
+        if app.revocable_for.is_none() {
+            return Ok(());
+        }
+        let mut admitted = admit(&self.standings.borrow());
+        if admitted == Err(Error::StandingUnknown) {
+            let mut standings = self.standings.clone();
+            let known = standings.wait_for(|standings| {
+                admitted = admit(standings);
+                admitted != Err(Error::StandingUnknown)
+            });
+            // Boxed, so that tokens that do not wait have no room for the timer.
+            drop(Box::pin(timeout(STANDING_TIMEOUT, known)).await);
+        }
+        admitted
+    }
+
+    async fn read_grant(&self, purpose: Purpose, app: &App, token: &str) -> Result<Grant, Error> {
         let sets = |url: &str| self.sources.borrow().get(url)?.set.borrow().clone();
         let verify = || {
             self.metrics.token_checks.inc();

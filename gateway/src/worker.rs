@@ -143,6 +143,7 @@ pub(crate) struct Environment {
     pub(crate) frontends: Frontends,
     pub(crate) histories: Histories,
     pub(crate) tokens: Tokens,
+    pub(crate) users: crate::core::admission::users::UserCounts,
     /// The rules at the start. The mesh sends later ones.
     pub(crate) book: Arc<proto::rules::RuleBook>,
 }

@@ -92,6 +92,8 @@ pub struct App {
     /// Time in which a client has to sign in or subscribe to a channel that needs a
     /// signature. `None`: unlimited.
     pub authentication_timeout: Option<Duration>,
+    /// The longest life of a token with a user. `None`: tokens cannot be revoked, and have no limit.
+    pub revocable_for: Option<Duration>,
     /// The identity providers whose tokens it accepts.
     pub issuers: Vec<issuer::Issuer>,
     /// `None`: it does not serve the Centrifuge protocol.
@@ -116,6 +118,8 @@ pub struct Rate {
 pub struct AppLimits {
     /// Concurrent connections.
     pub connections_max: Option<u32>,
+    /// Concurrent connections of one user.
+    pub connections_per_user_max: Option<u32>,
     /// New connections.
     pub connects: Option<Rate>,
     /// API requests.
@@ -227,6 +231,7 @@ impl App {
             members_are_users: false,
             client_event_rate: None,
             authentication_timeout: None,
+            revocable_for: None,
             issuers: Vec::new(),
             centrifuge: Some(centrifuge::Settings::plain()),
             bare_paths: false,

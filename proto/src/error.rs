@@ -52,6 +52,10 @@ error_codes! {
     BadToken = "bad_token", 401, "`dunlin token check` shows the reason. `dunlin token app` creates a token of the app.";
     /// The token has expired.
     ExpiredToken = "expired_token", 401, "Get a new token from the app's backend.";
+    /// The backend has revoked the tokens of this user.
+    RevokedToken = "revoked_token", 401, "Get a new token from the app's backend. For up to 6 s after a revocation, new tokens can be revoked too.";
+    /// The backend has blocked this user.
+    BlockedUser = "blocked_user", 403, "Wait until the block ends. `dunlin inspect user` shows it.";
     /// The app is disabled in the configuration.
     AppDisabled = "app_disabled", 403, "Enable the app, or use another one.";
     /// The page's origin is not among the app's allowed origins.
@@ -78,6 +82,8 @@ error_codes! {
     UpgradeRequired = "upgrade_required", 426, "Connect with a WebSocket client.";
     /// A rate limit is exceeded: requests or publications of the app, or connections from this address. The message names the limit. Nothing was done.
     RateLimited = "rate_limited", 429, "Try again after the time in Retry-After, and less often.";
+    /// The user has reached its limit of connections at this gateway.
+    UserLimit = "user_limit", 429, "Close another connection of the user, or raise connections_per_user_max.";
     /// The app has reached its limit of connections.
     OverQuota = "over_quota", 503, "Close connections, or raise connections_max.";
     /// The server has reached its limit of connections.
@@ -86,6 +92,8 @@ error_codes! {
     Overloaded = "overloaded", 503, "Try again after the time in Retry-After. If it lasts, see `dunlin status`.";
     /// The owner of the channel cannot remember more idempotency keys. Nothing was published.
     IdempotencyFull = "idempotency_full", 503, "Try again with the same key after the time in Retry-After, or without a key.";
+    /// The cluster cannot keep the revocations and blocks of more users of this app. Nothing was changed.
+    RevocationsFull = "revocations_full", 503, "Try again when earlier ones have ended. With shorter tokens and a lower revocable_for_s, they end sooner.";
     /// The channel's owner has no standby, and the namespace requires one. Nothing was published.
     NoStandby = "no_standby", 503, "Try again after the time in Retry-After. If the error persists, check that a second node is running.";
     /// The standby was lost during the request, and the namespace requires one. The publication is in the channel, but only one process has it.

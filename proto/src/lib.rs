@@ -52,6 +52,7 @@ pub mod shard;
 pub mod shared;
 pub mod sketch;
 pub mod split;
+pub mod standing;
 pub mod subject;
 pub mod surrogates;
 pub mod text;

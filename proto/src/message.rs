@@ -12,6 +12,7 @@ mod queries;
 mod reading;
 mod replies;
 mod requests;
+mod standings;
 
 use serde::{Deserialize, Serialize};
 
@@ -24,6 +25,7 @@ pub use queries::*;
 pub use reading::*;
 pub use replies::*;
 pub use requests::*;
+pub use standings::*;
 
 /// One message on the bus.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

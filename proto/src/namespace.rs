@@ -60,8 +60,7 @@ impl Standby {
 }
 
 /// What happens to a client that reads a channel more slowly than others publish to it.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Slow {
     /// The gateway disconnects the client, with a close code that says why.
     #[default]
@@ -72,8 +71,7 @@ pub enum Slow {
 }
 
 /// What the members of a presence channel learn about each other.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Presence {
     /// The list of all members, and each change. The number of members is limited.
     #[default]
@@ -83,8 +81,7 @@ pub enum Presence {
 }
 
 /// What clients may get of the publications from before their subscription.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum ClientHistory {
     /// All that is kept: they may resume, rewind and read.
     #[default]

@@ -1,5 +1,6 @@
 // One cell by one way in. It has its own channel and its own users, and plays their backend.
 
+import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
 import { CentrifugeWire, PusherWire, hmac, http, jwt, signed } from "./wire.mjs";
 
@@ -16,6 +17,7 @@ export function appOf(id) {
 
 export class Attempt {
   #wires = [];
+  #iat = Math.floor(Date.now() / 1000);
 
   constructor({ app, credential, action }, template) {
     const x = randomBytes(6).toString("hex");
@@ -31,22 +33,33 @@ export class Attempt {
     this.marker = `marker${x}`;
   }
 
+  #claims(sub) {
+    return { sub, iat: this.#iat, exp: this.#iat + 600 };
+  }
+
+  /** Revokes the token or blocks its user, if the credential says so. */
+  async prepare() {
+    const change = { revoked: { issued_before: this.#iat + 1 }, blocked: { issued_before: 0, block_s: 600 } }[this.credential.replace("c-", "")];
+    if (!change) return;
+    const { status, text } = await signed(this.app, `/apps/${this.app.id}/users/${this.me}/revoke`, JSON.stringify(change));
+    assert.equal(status, 200, text);
+  }
+
   /** The token of the credential: for Pusher and HTTP, or for a connection of Centrifuge. */
   get token() {
     const { key, secret, tokens } = this.app;
-    const claims = { sub: this.me, exp: Math.floor(Date.now() / 1000) + 600 };
+    const claims = this.#claims(this.me);
     const ofApp = (more, by = secret) => jwt(by, { ...claims, ...ALL, ...more }, { kid: key });
     const ofIssuer = () => jwt("the secret of the identity provider", { ...claims, iss: "provider" });
     const ofUser = (more) => jwt(tokens, { ...claims, ...more });
     const all = {
-      token: ofApp,
+      ...Object.fromEntries(["token", "c-token", "revoked", "c-revoked", "blocked", "c-blocked"].map((name) => [name, ofApp])),
       ...Object.fromEntries(["narrow", "c-narrow", "c-widened", "c-borrowed"].map((name) => [name, () => ofApp({ subscribe: ["elsewhere"], publish: [], client_events: [] })])),
       expired: () => ofApp({ exp: 1 }),
       foreign: () => ofApp({}, "the secret of another app"),
       issuer: ofIssuer,
       banned: ofIssuer,
       "c-issuer": ofIssuer,
-      "c-token": ofApp,
       "c-expired": () => ofUser({ exp: 1 }),
       ...Object.fromEntries(["c-user", "c-banned", "c-granted", "c-stolen"].map((name) => [name, ofUser])),
     };
@@ -56,7 +69,7 @@ export class Attempt {
   /** A token that opens the channel for a user. */
   subscriptionToken(sub) {
     const { hasCentrifuge, tokens, key, secret } = this.app;
-    return hasCentrifuge ? jwt(tokens, { sub, channel: this.channel }) : jwt(secret, { sub, exp: Math.floor(Date.now() / 1000) + 600, ...ALL }, { kid: key });
+    return hasCentrifuge ? jwt(tokens, { sub, channel: this.channel }) : jwt(secret, { ...this.#claims(sub), ...ALL }, { kid: key });
   }
 
   /** Closes the wire at the end of the attempt. */

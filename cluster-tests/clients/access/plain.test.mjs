@@ -187,15 +187,15 @@ test("verify and bench need only the credentials of the app", async (t) => {
 
 test("the reference has each method of the server API, and its examples get the described answers", async (t) => {
   await checkDescription("centrifuge-openapi.json");
-  const own = await shop(t);
-  assert.ok(await (await connect(t, own, ALL)).ask({ subscribe: { channel: "presence-room.7" } }));
+  const own = await server(t, table(SHOP, "revocable_for_s = 700"));
+  assert.ok(await (await connect(t, own, { ...ALL, iat: now() })).ask({ subscribe: { channel: "presence-room.7" } }));
   const methods = description("centrifuge-openapi.json").operations.filter(({ tags }) => tags.includes("Server API"));
   const source = readFileSync(new URL("../../../gateway/core/src/protocol/centrifuge/api.rs", import.meta.url), "utf8");
   const served = [...source.matchAll(/^ {8}("\w+"(?: \| "\w+")*) => /gm)].flatMap(([, names]) => names.match(/\w+/g));
   assert.deepEqual(new Set(methods.map(({ id }) => id)), new Set([...served, "broadcast", "batch", "command"]));
   for (const { id, path, requestBody, responses } of methods) {
     for (const [key, status, described] of [[SHOP.secret, 200, responses[200]], ["another", 401, responses.default]]) {
-      const body = JSON.stringify(requestBody.content["application/json"].examples.usual.value);
+      const body = JSON.stringify({ ...requestBody.content["application/json"].examples.usual.value, ...(id === "block_user" && { expire_at: now() + 60 }) });
       const answer = await http(path.replace("{app_id}", SHOP.id), { at: own.at, body, headers: { "x-api-key": key } });
       const json = JSON.parse(answer.text);
       assert.deepEqual([answer.status, faults(described.content["application/json"].schema, json), json.error?.code], [status, "", undefined], `${id}: ${answer.text}`);

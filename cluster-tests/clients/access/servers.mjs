@@ -54,6 +54,7 @@ export class Place {
     let child;
     const self = {
       at: new URL(`http://${listen}`),
+      admin,
       log: "",
       configure(text) {
         writeFileSync(`${file}.new`, text);
@@ -71,6 +72,7 @@ export class Place {
           return (await fetch(`http://${admin}/readyz${query}`).catch(() => {}))?.ok;
         }),
       stop: (signal = "SIGTERM") => end(child, signal),
+      signal: (name) => child.kill(name),
       async restart(changes) {
         await self.stop();
         self.start(changes);

@@ -88,6 +88,7 @@ async function tryRow(row, ways) {
   const judge = async ({ label, way, cell, attempt }) => {
     const isAllowed = ALLOWED.includes(cell.replace("*", "")) !== (isOlder && cell.endsWith("*"));
     const isExpected = isAllowed && !way.cannot?.(attempt);
+    await attempt.prepare();
     const hasEffect = await JUDGES[attempt.action](attempt, way, isExpected).catch((error) => () => error.message);
     return () => {
       const wasAsked = cell !== "ask" || !isExpected || isOlder || asked.has(attempt.channel);

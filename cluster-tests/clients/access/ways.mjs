@@ -13,7 +13,7 @@ const isOfCentrifuge = (credential) => credential.startsWith("c-");
 const isOfBackend = (credential) => /secret|api-key/.test(credential);
 const isOfKey = (credential) => !isOfCentrifuge(credential) && !isOfBackend(credential);
 const isSigned = (credential) => ["signature", "forged"].includes(credential);
-const isInvalid = (credential) => ["expired", "foreign"].includes(credential);
+const isInvalid = (credential) => ["expired", "foreign", "revoked", "blocked"].includes(credential);
 const position = ({ epoch, offset }) => `${epoch}-${offset}`;
 const needsFormat3 = ({ app, credential }) => isBeforeFormat3 && (!app.hasCentrifuge || ["c-token", "id-api-key"].includes(credential)) && "it needs format 3";
 
@@ -87,6 +87,14 @@ const withoutApp = {
   tries: ({ credential, action }) => callsApi(credential) && action === "manage",
   cannot: ({ owner }) => (!owner && "it only disconnects") || (isOlder && "0.2.0 lacks it"),
   write: (attempt) => call(attempt, `/users/${attempt.owner ?? attempt.me}/terminate_connections`, {}, ""),
+};
+
+const blocking = {
+  name: "a block by Pusher's API",
+  routes: ["/apps/{id}/users/{user}/revoke"],
+  tries: ({ app, credential, action }) => app === "revocable" && callsApi(credential) && action === "manage",
+  cannot: ({ owner }) => !owner && "it only concerns users",
+  write: (attempt) => call(attempt, `/users/${attempt.owner ?? attempt.me}/revoke`, { block_s: 60 }),
 };
 
 /** These routes show names, numbers and the event of a cache channel. */
@@ -169,6 +177,7 @@ export const WAYS = [
   pusherBatch,
   pusherLists,
   withoutApp,
+  blocking,
   ...FORMS.map(centrifuge),
   serverApi("the server API", "/{{method}}", (method, request) => [method, request]),
   serverApi("a batch of the server API", "/{{method}}", (method, request) => ["batch", { commands: [{ [method]: request }] }]),

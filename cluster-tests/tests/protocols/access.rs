@@ -17,6 +17,7 @@ use cluster_tests::{pace, referee};
 use crate::protocols::clients::run_node_test;
 
 const APPS: &str = include_str!("../../clients/access/apps.toml");
+const REVOCABLE: &str = include_str!("../../clients/access/revocable.toml");
 const OF_FILE: &str = "plain,events,migrated,proxied";
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
 
@@ -68,7 +69,15 @@ async fn in_a_cluster(nodes: &Path, apps: &str, file: &str) -> Result<()> {
         ("DUNLIN_URLS", gateways.map(Dev::url).join(",")),
         ("DUNLIN_ADMIN", cluster.node("n1").admin.clone()),
         ("BACKEND", format!("http://{backend}")),
-        ("APPS", OF_FILE.into()),
+        (
+            "APPS",
+            if apps == REVOCABLE {
+                "revocable"
+            } else {
+                OF_FILE
+            }
+            .into(),
+        ),
         ("HAS_OLDER_NODES", if is_older { "1" } else { "" }.into()),
         ("SHARE", if is_soak() { "" } else { "1" }.into()),
     ];
@@ -123,6 +132,11 @@ async fn the_table_holds_in_a_cluster() -> Result<()> {
 }
 
 #[tokio::test]
+async fn the_table_holds_for_revoked_tokens_and_blocked_users() -> Result<()> {
+    in_a_cluster(binary(), REVOCABLE, "access/table.test.mjs").await
+}
+
+#[tokio::test]
 async fn only_the_marked_cells_differ_from_those_of_the_earlier_version() -> Result<()> {
     let Some(older) = older_or_skip() else {
         return Ok(());
@@ -171,6 +185,16 @@ async fn with_own_clusters(file: &str, older: Option<&Path>) -> Result<()> {
 #[tokio::test]
 async fn a_cluster_has_one_table_of_namespaces_and_names_gateways_that_differ() -> Result<()> {
     with_own_clusters("access/cluster.test.mjs", None).await
+}
+
+#[tokio::test]
+async fn nothing_reaches_a_revoked_token_while_processes_fail() -> Result<()> {
+    with_own_clusters("access/revocation-faults.test.mjs", None).await
+}
+
+#[tokio::test]
+async fn backends_and_operators_revoke_and_clients_return_with_new_tokens() -> Result<()> {
+    with_own_clusters("access/revocation.test.mjs", None).await
 }
 
 #[tokio::test]

@@ -8,6 +8,7 @@ mod redis_connection;
 use anyhow::Result;
 use cluster_tests::client::{Pusher, get};
 use cluster_tests::eventually;
+use cluster_tests::nats::Folder;
 use cluster_tests::process::{Dev, command, run};
 use cluster_tests::services::Service;
 use tokio::process::Command;
@@ -111,6 +112,29 @@ pub(crate) async fn node_test(file: &str) -> Result<()> {
         ("TEST_DATABASE", instance.database.url.clone()),
     ];
     run_node_test(file, &places, || server.log()).await
+}
+
+#[tokio::test]
+async fn one_account_cannot_take_more_than_its_places() -> Result<()> {
+    let (instance, folder) = (Instance::start().await?, Folder::new()?);
+    let file = folder.file("dunlin.toml", "[limits]\nconnections_per_user_max = 2")?;
+    let words = ["mastodon", "--config", &file.to_string_lossy()];
+    let server = instance.serve_by(&words, &[]).await?;
+    let mut first = follow(&server, 1, "user").await?;
+    let second = follow(&server, 1, "user").await?;
+    assert_eq!(
+        passes(&instance.redis, "1", &[DELETE], &mut first).await?,
+        "delete"
+    );
+    let refusal = follow(&server, 1, "user").await.expect_err("it is refused");
+    assert!(format!("{refusal:#}").contains("429"), "{refusal:#}");
+    follow(&server, 2, "user").await?;
+    drop(second);
+    eventually("a free place", async || {
+        follow(&server, 1, "user").await.ok()
+    })
+    .await;
+    Ok(())
 }
 
 #[tokio::test]

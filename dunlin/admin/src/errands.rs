@@ -27,7 +27,7 @@ use super::channels::owners::Owners;
 use super::console::evidence::{self, Sources};
 use super::inspect::answer;
 use super::reporter::GatewayPart;
-use super::{Admin, Role, bundle, differences, usage};
+use super::{Admin, Role, bundle, differences, revoking, usage};
 
 /// Maximum time for an errand that needs no other process.
 pub(super) const QUICK: Duration = Duration::from_secs(2);
@@ -298,6 +298,10 @@ async fn perform(admin: &Admin, errand: Errand) -> Reply {
                     .await;
                 json!(closed.ok_or((503, "the gateway is shutting down".to_owned()))?)
             }
+            Errand::CheckRevocation(change) => {
+                revoking::check(gateway()?, &change).map(|_| Value::Null)?
+            }
+            Errand::Revoke(change) => revoking::perform(gateway()?, change).await?,
             Errand::Digests { salt, by_app } => {
                 differences::at_gateway(gateway()?, salt, by_app).await?
             }

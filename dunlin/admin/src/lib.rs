@@ -98,6 +98,8 @@ mod notices;
 mod parameters;
 #[expect(clippy::disallowed_methods, reason = "shell: measures at intervals")]
 pub mod reporter;
+#[expect(clippy::disallowed_methods, reason = "shell: dates revocations")]
+mod revoking;
 mod shards;
 #[expect(
     clippy::disallowed_methods,
@@ -303,6 +305,7 @@ impl Admin {
             ));
         let changing = Router::new()
             .merge(gateways::routes())
+            .merge(revoking::routes())
             .route("/admin/nodes/{name}/drain", post(drain))
             .route("/admin/nodes/{name}/remove", post(remove))
             .merge(shards::changing())

@@ -4,11 +4,13 @@ use gateway::core::access::{
     self, Action, Authorization, Basis, Caller, Denial, Manage, Principal, Proof, Publish,
     ReadHistory, ReadMembers, Rule, SendEvent, Subscribe,
 };
+use gateway::core::standings;
 use gateway::core::token::{self, Grant, Purpose};
 use proto::app::{App, Secret};
 use proto::channel::{Alphabet, ChannelName};
 use proto::namespace::Presence;
 use proto::rules::RuleBook;
+use proto::standing::Standing;
 use proto::time::UnixTime;
 use serde_json::json;
 
@@ -16,6 +18,7 @@ use crate::file::File;
 
 const TABLE: &str = include_str!("../../../cluster-tests/clients/access/table.txt");
 const APPS: &str = include_str!("../../../cluster-tests/clients/access/apps.toml");
+const REVOCABLE: &str = include_str!("../../../cluster-tests/clients/access/revocable.toml");
 const NOW: UnixTime = UnixTime(1_000_000_000);
 
 /// An authorisation and whether a proxy was asked, or the cell of a refusal.
@@ -36,14 +39,16 @@ fn cell_of(rule: Rule) -> &'static str {
 }
 
 /// The verified token of a credential, if it has one that opens channels.
-fn grant(app: &App, credential: &str) -> Result<Option<Grant>, token::Error> {
+fn grant(app: &App, credential: &str) -> Result<Option<Grant>, ()> {
     let all = ["*"];
-    let mut claims =
-        json!({"sub": "me", "exp": 2_000, "subscribe": all, "publish": all, "client_events": all});
+    let mut claims = json!({"sub": "me", "iat": 1_000, "exp": 1_600, "subscribe": all, "publish": all, "client_events": all});
     let mut header = json!({"alg": "HS256", "kid": &*app.key});
     let mut secret = app.secret.clone();
+    let mut standing = Standing::default();
     match credential {
         "token" | "c-token" => {}
+        "revoked" | "c-revoked" => standing.issued_before = 1_001,
+        "blocked" | "c-blocked" => standing.blocked_until = 1_001,
         "narrow" | "c-narrow" | "c-widened" | "c-borrowed" => {
             claims = json!({"sub": "me", "exp": 2_000, "subscribe": ["elsewhere"]})
         }
@@ -60,14 +65,10 @@ fn grant(app: &App, credential: &str) -> Result<Option<Grant>, token::Error> {
     } else {
         Purpose::App
     };
-    token::verify_for(
-        purpose,
-        app,
-        &|_| None,
-        &token::sign(&secret, &header, &claims),
-        NOW,
-    )
-    .map(Some)
+    let token = token::sign(&secret, &header, &claims);
+    let grant = token::verify_for(purpose, app, &|_| None, &token, NOW).map_err(drop)?;
+    standings::compare(standing, grant.issued_at, NOW).map_err(drop)?;
+    Ok(Some(grant))
 }
 
 /// One credential in one channel.
@@ -236,7 +237,7 @@ fn cell(app: &App, book: &RuleBook, [credential, action, channel]: [&str; 3]) ->
 
 #[test]
 fn the_core_decides_each_cell_as_it_is_written() {
-    let mut file = File::parse(&APPS.replace("BACKEND", "127.0.0.1:1")).unwrap();
+    let mut file = File::parse(&(APPS.replace("BACKEND", "127.0.0.1:1") + REVOCABLE)).unwrap();
     file.sections.apps.push(crate::Dev::app(false).unwrap());
     let book = crate::namespaces(&file.sections.namespaces).into();
     let apps = Vec::from_iter(file.sections.apps.iter().map(|app| app.app()));

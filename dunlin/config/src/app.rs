@@ -14,6 +14,7 @@ use proto::catalog::Catalog;
 use proto::format::Format;
 use proto::id::AppId;
 use proto::presence::USERS_MAX;
+use proto::standing;
 use proto::webhook::{HiddenText, Kind, Webhooks};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize, Serializer};
@@ -62,6 +63,13 @@ pub struct AppConfig {
     /// Where `connections_max` counts: at each `gateway`, or in the whole `cluster`, which is the default for apps of `dunlin apps` and of a database.
     #[serde(deserialize_with = "written::word", default)]
     connections_scope: ConnectionsScope,
+    /// Maximum connections of one user at each gateway; 0 means that of `[limits]`. Allow 20 or more, because a client that reconnects may still have a dead connection. Further connections are refused with code 4100, code 3504 or status 429.
+    #[serde(
+        deserialize_with = "written::count",
+        default,
+        skip_serializing_if = "is_zero"
+    )]
+    connections_per_user_max: u32,
     /// Maximum new connections per second at each gateway, with a burst of twice as many. 0 means no limit, which lets all clients reconnect together after an outage. Further connections are refused with status 429.
     #[serde(deserialize_with = "written::count", default)]
     pub(crate) connects_per_s: u32,
@@ -114,6 +122,13 @@ pub struct AppConfig {
     /// Seconds in which a client must sign in or subscribe to a channel that needs a signature. 0 means that this is not required. Other clients are disconnected with code 4009.
     #[serde(deserialize_with = "written::seconds", default)]
     pub(crate) user_authentication_timeout_s: u32,
+    /// Lets the backend revoke tokens and block users. A token with a user then needs `iat`, and an `exp` at most this many seconds later. 0 turns this off; the maximum is 2592000 (30 days).
+    #[serde(
+        deserialize_with = "written::seconds",
+        default,
+        skip_serializing_if = "is_zero"
+    )]
+    revocable_for_s: u32,
     /// The endpoints that receive webhooks.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     webhooks: Vec<WebhookConfig>,
@@ -170,6 +185,7 @@ impl AppConfig {
             production_has_events: None,
             allowed_origins: any_origin(),
             connections_max: 0,
+            connections_per_user_max: 0,
             connects_per_s: 0,
             api_requests_per_s: 0,
             publishes_per_s: 0,
@@ -185,6 +201,7 @@ impl AppConfig {
             members_are_users: false,
             client_events_per_s: CLIENT_EVENTS_PER_S_DEFAULT,
             user_authentication_timeout_s: 0,
+            revocable_for_s: 0,
         })
     }
 
@@ -276,6 +293,8 @@ impl AppConfig {
         let of_third = (self.members_are_users.then_some("members_are_users"))
             .or_else(|| self.issuers.iter().find_map(IssuerConfig::key_of_format_3))
             .or(self.bare_paths.map(|_| "bare_paths"))
+            .or((self.revocable_for_s > 0).then_some("revocable_for_s"))
+            .or((self.connections_per_user_max > 0).then_some("connections_per_user_max"))
             .or_else(|| match self.centrifuge.as_ref()? {
                 Centrifuge::Switch(_) => Some("a boolean in centrifuge"),
                 Centrifuge::Table(table) => table.key_of_format_3(),
@@ -360,6 +379,12 @@ impl AppConfig {
             ),
             ("users_max", self.users_max as usize, 1, USERS_MAX),
             (
+                "revocable_for_s",
+                self.revocable_for_s as usize,
+                0,
+                standing::SECS_MAX as usize,
+            ),
+            (
                 "user_info_bytes_max",
                 self.user_info_bytes_max,
                 0,
@@ -389,6 +414,7 @@ impl AppConfig {
         };
         app.limits = AppLimits {
             connections_max: (self.connections_max > 0).then_some(self.connections_max),
+            connections_per_user_max: Some(self.connections_per_user_max).filter(|most| *most > 0),
             connects: rate(self.connects_per_s),
             requests: rate(self.api_requests_per_s),
             publishes: rate(self.publishes_per_s),
@@ -408,6 +434,8 @@ impl AppConfig {
         app.client_event_rate = rate(self.client_events_per_s);
         let patience = u64::from(self.user_authentication_timeout_s);
         app.authentication_timeout = (patience > 0).then(|| Duration::from_secs(patience));
+        app.revocable_for =
+            (self.revocable_for_s > 0).then(|| Duration::from_secs(self.revocable_for_s.into()));
         app.issuers = issuers(&self.issuers).unwrap_or_default();
         match &self.centrifuge {
             Some(Centrifuge::Table(table)) => app.centrifuge = table.settings().ok().map(Arc::new),
@@ -432,6 +460,11 @@ fn as_text<S: Serializer>(origins: &[AllowedOrigin], serializer: S) -> Result<S:
 
 fn mask<S: Serializer>(_: &Secret, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.serialize_str("***")
+}
+
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "as serde calls it")]
+fn is_zero(number: &u32) -> bool {
+    *number == 0
 }
 
 pub(super) fn yes() -> bool {

@@ -93,6 +93,9 @@ pub struct LimitsConfig {
     /// Maximum new connections per second from one of these, with a burst of ten times as many, because a whole office reconnects at once after an outage. Further connections are refused with status 429.
     #[serde(deserialize_with = "written::count")]
     pub(crate) connects_per_ip_per_s: u32,
+    /// Maximum connections of one Mastodon account, and of one user in apps that do not set this key themselves. 0 means no limit. Further connections are refused with code 4100, code 3504 or status 429.
+    #[serde(deserialize_with = "written::count")]
+    pub(crate) connections_per_user_max: u32,
     /// Maximum channels of one connection, which is far more than a page usually needs.
     #[serde(deserialize_with = "written::count")]
     pub(crate) subscriptions_max: u32,
@@ -110,6 +113,7 @@ impl Default for LimitsConfig {
         Self {
             connections_max: 0,
             connections_per_ip_max: 2_000,
+            connections_per_user_max: 0,
             connects_per_ip_per_s: 50,
             subscriptions_max: of_connection.subscriptions_max,
             subscribes_per_s: of_connection.subscribes.per_s,

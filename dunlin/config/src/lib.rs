@@ -427,6 +427,8 @@ impl Clients {
             trusted_proxies: trusted_proxies.map(|proxies| proxies.0).unwrap_or_default(),
             requests_max: room.requests.min(self.shares.requests),
             shares: self.shares,
+            connections_per_user_max: Some(limits.connections_per_user_max)
+                .filter(|most| *most > 0),
             connection: connection::Limits::new(
                 limits.subscriptions_max,
                 limits.subscribes_per_s,

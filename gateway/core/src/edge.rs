@@ -13,6 +13,7 @@
 //! | `uplinks`, `presence` | numbered publishes, and the members of this gateway |
 //! | `channels` | an attachment for each followed channel, and the digests |
 //! | `joins`, `passes`, `querying` | unanswered requests about channels; `following` connects them |
+//! | `copying` | the standings of users, and the leases on them |
 //! | `beats`, `probing`, `asking` | reports to nodes, probes, and questions of operators |
 
 use std::collections::BTreeSet;
@@ -30,10 +31,11 @@ use proto::presence::Member;
 use proto::quota::Quota;
 use proto::rules::RuleBook;
 use proto::shard::{Fence, MapUpdate, ShardId};
-use proto::time::{Timers, Timestamp};
+use proto::time::{Timers, Timestamp, UnixTime};
 
 use crate::memory::Shares;
 use crate::prober::{Prober, Record};
+use crate::standings::Standings;
 use crate::step::Step;
 use crate::uplink::{Action, Order, Ticket};
 use asking::Inspections;
@@ -42,6 +44,7 @@ use channels::Channels;
 use cluster::Cluster;
 use context::{ChannelAddress, Context, Timer, Versions};
 use continuity::Continuity;
+use copying::Copying;
 use deferred::{DeferredFollow, DeferredFollows};
 use following::Following;
 use joins::Joins;
@@ -59,6 +62,7 @@ mod channels;
 mod cluster;
 mod context;
 mod continuity;
+mod copying;
 mod deferred;
 mod effect;
 mod following;
@@ -99,6 +103,7 @@ pub struct Edge {
     inspections: Inspections,
     beats: Beats,
     probing: Probing,
+    copying: Copying,
     versions: Versions,
     timers: Timers<Timer>,
     /// Reused: the entries of a batch that are new.
@@ -130,6 +135,7 @@ impl Edge {
             inspections: Inspections::default(),
             beats: Beats::new(shards),
             probing: Probing::default(),
+            copying: Copying::default(),
             versions: Versions::default(),
             timers: Timers::default(),
             fresh: Vec::new(),
@@ -175,8 +181,16 @@ impl Edge {
         self
     }
 
-    /// Applies one input. Nothing else changes an edge.
+    /// Sets the number of workers that [apply standings](Input::StandingsApplied).
+    #[must_use]
+    pub fn with_workers(mut self, workers: usize) -> Self {
+        self.copying.set_workers(workers);
+        self
+    }
+
+    /// Applies one input. `now` must have been read after a message has arrived.
     pub fn handle(&mut self, now: Timestamp, input: Input, effects: &mut Vec<Effect>) {
+        self.copying.end_leases(now);
         let Some(input) = self.check_format(input, effects) else {
             return;
         };
@@ -291,6 +305,10 @@ impl Edge {
                 effects.push(Effect::Probes(Record::default()));
                 self.tick_probes(now, effects);
             }
+            Input::StandingsApplied { worker, number } => {
+                self.copying.set_applied(worker, number);
+                self.copying.confirm(now, &self.owners, effects);
+            }
             Input::Message(message) => {
                 let makes_room = matches!(message, Message::Replies(_)) && self.joins.is_blocked;
                 self.receive(now, message, effects);
@@ -330,6 +348,27 @@ impl Edge {
     /// The rules in force. If they are another snapshot after an input, the driver passes them on.
     pub fn rules(&self) -> &Arc<RuleBook> {
         self.cluster.tables.book()
+    }
+
+    /// The standings of users. If they are another snapshot after an input, the driver passes them to
+    /// routes and workers before it performs the effects.
+    pub fn standings(&self) -> &Arc<Standings> {
+        self.copying.snapshot()
+    }
+
+    /// Sets whether an app is revocable, so that the gateway needs the standings. To be called before
+    /// each tick.
+    pub fn want_standings(&mut self, now: Timestamp, is_wanted: bool) {
+        let sharding = (self.cluster.format >= Format::Three).then(|| self.owners.sharding());
+        self.copying.configure(now, sharding, is_wanted);
+    }
+
+    /// While the gateway copies the standings, takes the wall clock. To be called before each tick and
+    /// each message.
+    pub fn set_clock(&mut self, now: Timestamp, wall: impl FnOnce() -> UnixTime) {
+        if self.copying.is_on() {
+            self.copying.set_clock(now, wall());
+        }
     }
 
     /// The size of messages that the bus takes.
@@ -562,6 +601,7 @@ impl Edge {
         for answer in self.uplinks.tick(now, &self.owners, effects) {
             self.probing.answer(now, answer, false, effects);
         }
+        self.copying.tick(now, &self.owners, effects);
         self.tick_links(now, effects);
         self.send_joins(now, quota, effects);
         self.inspections.tick(now, effects);

@@ -48,6 +48,7 @@ pub mod rebalance;
 pub mod requests;
 pub mod retained;
 pub mod shortcut;
+pub mod standings;
 pub mod step;
 pub mod token;
 pub mod uplink;

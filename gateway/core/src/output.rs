@@ -24,6 +24,8 @@ pub(crate) struct Output {
     pub(crate) outbox: Outbox,
     /// Whether the socket is full, and the driver waits for room.
     pub(crate) is_blocked: bool,
+    /// Whether nothing is written, because the standing of the user is not known.
+    pub(crate) is_suspended: bool,
     /// Whether this is a stream of HTTP/1.1.
     has_chunks: bool,
     /// The head of a response that has not begun. Nothing is written before it.
@@ -63,6 +65,7 @@ impl Output {
         Self {
             outbox: Outbox::default(),
             is_blocked: false,
+            is_suspended: false,
             has_chunks,
             head: None,
             written_at: now,
@@ -123,7 +126,7 @@ impl Output {
         now: Timestamp,
     ) -> Write {
         self.written_at = now;
-        if !is_direct || self.is_blocked || self.is_held() || !self.outbox.is_empty() {
+        if !is_direct || self.is_blocked || self.is_withheld() || !self.outbox.is_empty() {
             self.outbox.push_publication(frame.clone());
             return Write::Blocked;
         }
@@ -138,9 +141,9 @@ impl Output {
         Write::Blocked
     }
 
-    /// Writes the outbox, many frames per write. There is nothing to do while the head is held.
+    /// Writes the outbox, many frames per write. There is nothing to do while output is withheld.
     pub(crate) fn flush(&mut self, socket: &mut impl io::Write) -> Write {
-        if self.is_held() {
+        if self.is_withheld() {
             return Write::Done;
         }
         while !self.outbox.is_empty() {
@@ -178,6 +181,11 @@ impl Output {
 
     pub(crate) fn is_held(&self) -> bool {
         self.head.is_some()
+    }
+
+    /// Whether the server keeps output back, so that its waiting says nothing about the client.
+    pub(crate) fn is_withheld(&self) -> bool {
+        self.is_suspended || self.is_held()
     }
 
     /// Puts the head before everything that waits.

@@ -43,6 +43,8 @@ pub use session::{Frame, Profile, RequestId, Session, Transport};
 pub(crate) use shared_frame::Coding;
 pub use shared_frame::SharedFrame;
 
+use crate::token::{Grant, Verified};
+
 /// The encoders of all protocols. This is the only list of protocols in the core.
 const PROTOCOLS: &[&[Encoder]] = &[
     pusher::ENCODERS,
@@ -55,6 +57,22 @@ const PROTOCOLS: &[&[Encoder]] = &[
 /// Why an order for the sessions of a user ends all its connections, if it does.
 pub(crate) fn ends_user(order: &proto::content::Content) -> Option<CloseReason> {
     centrifuge::ends_user(order)
+}
+
+/// The token that the answer to a lookup has verified, if it has.
+pub(crate) fn grant_in(answer: &Opaque) -> Option<&Grant> {
+    use centrifuge::questions::{Answer, Found};
+    match (answer.get::<Verified>(), answer.get::<Answer>()) {
+        (Some(Ok(grant)), _) => Some(grant),
+        (
+            _,
+            Some(Answer {
+                result: Ok(Found::Grant(grant)),
+                ..
+            }),
+        ) => Some(grant),
+        _ => None,
+    }
 }
 
 /// Whether a name contains a line break or another control character. No protocol and no terminal

@@ -67,6 +67,7 @@ fn estimate(request: &Request) -> usize {
             QueryKind::Members { .. }
             | QueryKind::Channel { .. }
             | QueryKind::Cached { .. }
+            | QueryKind::Standing { .. }
             | QueryKind::Read(_)
             | QueryKind::Channels { .. } => REST_BYTES,
         },

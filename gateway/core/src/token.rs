@@ -69,8 +69,17 @@ pub enum Error {
     #[error("the token has expired")]
     Expired(Option<Arc<str>>),
     /// Its `nbf` lies ahead.
-    #[error("the token is not valid yet")]
+    #[error("the token is not valid yet; nbf and iat are seconds since 1970")]
     Early,
+    /// It was issued before a revocation of this user.
+    #[error("the token is revoked; get a new one")]
+    Revoked(Arc<str>),
+    /// This user is blocked.
+    #[error("the user of the token is blocked")]
+    Blocked(Arc<str>),
+    /// The gateway cannot tell whether it is revoked.
+    #[error("no node has confirmed that the token is not revoked; try again")]
+    StandingUnknown,
 }
 
 /// Where a key was expected.
@@ -84,13 +93,16 @@ pub struct MissingKey {
 
 impl Error {
     /// The labels for metrics.
-    pub const REASONS: [&str; 6] = [
+    pub const REASONS: [&str; 9] = [
         "bad_signature",
         "expired",
         "unknown_issuer",
         "unknown_key",
         "keys_unavailable",
         "wrong_claim",
+        "revoked_token",
+        "blocked_user",
+        "standing_unknown",
     ];
 
     /// The code for responses.
@@ -98,14 +110,23 @@ impl Error {
         match self {
             Self::Expired(_) => ErrorCode::ExpiredToken,
             Self::KeysUnavailable => ErrorCode::KeysUnavailable,
+            Self::Revoked(_) => ErrorCode::RevokedToken,
+            Self::Blocked(_) => ErrorCode::BlockedUser,
+            Self::StandingUnknown => ErrorCode::Unavailable,
             _ => ErrorCode::BadToken,
         }
+    }
+
+    /// Whether only the times of the token are wrong, so that a new one can be valid.
+    pub fn needs_new_token(&self) -> bool {
+        matches!(self, Self::Expired(_) | Self::Early | Self::Revoked(_))
     }
 
     /// The user whose token is refused, if the signature proves it.
     pub fn user(&self) -> Option<Arc<str>> {
         match self {
             Self::Expired(user) => user.clone(),
+            Self::Revoked(user) | Self::Blocked(user) => Some(Arc::clone(user)),
             _ => None,
         }
     }
@@ -128,6 +149,9 @@ impl Error {
             Self::UnknownKey(_) => "unknown_key",
             Self::KeysUnavailable => "keys_unavailable",
             Self::WrongClaim(_) => "wrong_claim",
+            Self::Revoked(_) => "revoked_token",
+            Self::Blocked(_) => "blocked_user",
+            Self::StandingUnknown => "standing_unknown",
         }
     }
 }
@@ -140,8 +164,23 @@ pub fn verify(app: &App, sets: KeySets<'_>, token: &str, now: UnixTime) -> Resul
     verify_for(Purpose::App, app, sets, token, now)
 }
 
-/// Checks a token of any kind.
+/// Checks a token of any kind. Whether it is revoked is up to
+/// [`Standings::admit`](crate::standings::Standings::admit).
 pub fn verify_for(
+    purpose: Purpose,
+    app: &App,
+    sets: KeySets<'_>,
+    token: &str,
+    now: UnixTime,
+) -> Result<Grant, Error> {
+    let grant = read_grant(purpose, app, sets, token, now)?;
+    if let Some(life_max) = app.revocable_for {
+        grant.check_revocable(life_max, now)?;
+    }
+    Ok(grant)
+}
+
+fn read_grant(
     purpose: Purpose,
     app: &App,
     sets: KeySets<'_>,

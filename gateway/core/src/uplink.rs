@@ -108,6 +108,7 @@ impl Order {
         let of_action = match &self.action {
             Action::Publish(content) => content.format(),
             Action::Command(CommandKind::ClearHistory) => Format::Two,
+            Action::Command(CommandKind::Revoke(_)) => Format::Three,
             Action::Command(_) => Format::One,
         };
         of_action.max(self.key.channel.format())
@@ -401,6 +402,7 @@ impl Uplink {
             Err(Refusal::IdempotencyMismatch) => Err(ErrorCode::IdempotencyMismatch),
             Err(Refusal::IdempotencyFull) => Err(ErrorCode::IdempotencyFull),
             Err(Refusal::DiskFull) => Err(ErrorCode::DiskFull),
+            Err(Refusal::StandingsFull) => Err(ErrorCode::RevocationsFull),
             Err(Refusal::NoStandby) => Err(ErrorCode::NoStandby),
             Err(Refusal::AcceptedUnreplicated) => Err(ErrorCode::Unprotected),
             Err(Refusal::RosterFull) => Err(ErrorCode::RosterFull),

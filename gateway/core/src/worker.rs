@@ -13,7 +13,7 @@
 //!
 //! | part | state |
 //! |---|---|
-//! | `Clients` | sockets, sessions, outboxes, the budget, the accounts of work |
+//! | `Clients` | sockets, sessions, outboxes, the budget, the accounts of work, the standings of users |
 //! | `Timers`, `Moving` | when each client is due; recent traffic |
 //! | `Channels` | subscriptions, waiting broadcasts, `Counting` |
 //! | `Watchlists`, `Presence` | first states of watched users; joins and exits for the edge |
@@ -44,11 +44,12 @@ use proto::console::Subject;
 use proto::deliveries::WorkerTally;
 use proto::time::{Timestamp, UnixTime};
 
+use crate::admission::users::UserCounts;
 use crate::broadcast::Broadcast;
 use crate::edge;
 use crate::fanout::Slice;
 use crate::leaving::{Leaving, Pace};
-use crate::protocol::{CloseReason, Notice};
+use crate::protocol::{CloseReason, Notice, grant_in};
 use crate::step::Step;
 use crate::websocket::Message;
 use crate::workers::{ConnectionIndex, WorkerId};
@@ -137,6 +138,13 @@ impl<S: io::Write> Worker<S> {
     #[must_use]
     pub fn among(mut self, workers: usize) -> Self {
         self.clients.share_turns(workers);
+        self
+    }
+
+    /// Sets the counts of users' connections, which all workers of a gateway share.
+    #[must_use]
+    pub fn with_user_counts(mut self, counts: UserCounts) -> Self {
+        self.clients.share_counts(counts);
         self
     }
 
@@ -230,6 +238,10 @@ impl<S: io::Write> Worker<S> {
                     if let Some(account) = clients.account(lookup.index) {
                         account.end(lookup.work);
                     }
+                    clients.check_lease(lookup.index);
+                    if let Some(grant) = grant_in(&answer).filter(|grant| grant.user.is_some()) {
+                        clients.show_token(lookup.index, grant.issued_at);
+                    }
                     clients.notify(
                         hub,
                         lookup.index,
@@ -248,6 +260,7 @@ impl<S: io::Write> Worker<S> {
                 }
             }
             Input::Rewound(rewinder, page) => {
+                clients.check_lease(rewinder.index);
                 let (channels, presence) = (&mut self.channels, &mut self.presence);
                 rewinding::take_page(clients, channels, presence, rewinder, page);
             }
@@ -257,6 +270,7 @@ impl<S: io::Write> Worker<S> {
                 }
             }
             Input::Rules(book) => rules::replace(clients, &mut self.channels, book),
+            Input::Standings(standings) => clients.set_standings(standings),
             Input::Move(most, order) => self.moving.move_clients(clients, hub, most, &order),
         }
         self.settle(effects);
@@ -329,11 +343,18 @@ impl<S: io::Write> Worker<S> {
 
     /// Whether [`Self::next_for_edge`] may have an input.
     pub fn has_news(&self) -> bool {
-        self.channels.has_news() || self.presence.has_news() || self.reports.is_due
+        self.channels.has_news()
+            || self.presence.has_news()
+            || self.reports.is_due
+            || self.clients.has_applied_standings()
     }
 
     /// The next input for the edge. Call it only if the edge has room.
     pub fn next_for_edge(&mut self) -> Option<edge::Input> {
+        if let Some(number) = self.clients.take_applied_standings() {
+            let worker = self.id;
+            return Some(edge::Input::StandingsApplied { worker, number });
+        }
         // Channels first: a client can only be a member of a channel that is followed.
         let news = self.channels.next_for_edge(self.id);
         let news = news.or_else(|| self.presence.next_for_edge());

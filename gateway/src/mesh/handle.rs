@@ -11,6 +11,7 @@ use proto::id::AppId;
 use proto::inspection::{Answer, Question};
 use proto::message::{CommandKind, QueryAnswer, QueryKind};
 use proto::shard::ShardId;
+use proto::standing::{Revocation, Standing};
 use proto::time::UnixTime;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
@@ -172,6 +173,31 @@ impl Handle {
         self.publish(order).await.map(drop)
     }
 
+    /// Changes the standing of a user. Returns it when no gateway acts on an earlier one any more, or
+    /// fails after [`DEADLINE`].
+    pub(crate) async fn revoke(
+        &self,
+        user: ChannelKey,
+        change: Revocation,
+    ) -> Result<Standing, ErrorCode> {
+        let order = Order {
+            accepted_at: UnixTime::now(),
+            ..Order::command(user.clone(), CommandKind::Revoke(change))
+        };
+        let confirmed = async {
+            self.publish(order).await?;
+            match self.query(None, QueryKind::Standing { key: user }).await {
+                // The shard can have lost its state between the two requests.
+                Ok(QueryAnswer::Standing { standing, .. }) if standing.includes(change) => {
+                    Ok(standing)
+                }
+                _ => Err(ErrorCode::UnknownOutcome),
+            }
+        };
+        let confirmed = timeout(DEADLINE, confirmed).await;
+        confirmed.unwrap_or(Err(ErrorCode::UnknownOutcome))
+    }
+
     /// Queries the owner of a channel or of a shard. Returns after [`DEADLINE`] at the
     /// latest, plus a margin.
     pub(crate) async fn query(
@@ -279,7 +305,7 @@ fn bytes_of(order: &Order) -> usize {
     match &order.action {
         Action::Publish(content) if content.is_ending_order() => 0,
         Action::Publish(content) => content.bytes() - content.event.len() + ORDER_BYTES,
-        Action::Command(CommandKind::Disconnect) => 0,
+        Action::Command(CommandKind::Disconnect | CommandKind::Revoke(_)) => 0,
         Action::Command(_) => ORDER_BYTES,
     }
 }

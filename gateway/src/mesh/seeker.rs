@@ -19,12 +19,14 @@ use tokio::time::MissedTickBehavior;
 
 use super::callers::Callers;
 use super::handle::{Caller, Handle, Mail};
+use super::standings::StandingsOutput;
 use super::{Inboxes, Mesh, Output, TICK};
 use crate::admission::SharedAdmission;
 use crate::config::Config;
 use crate::core::discovery::{Discovery, Effect, Found, Input, Trouble};
 use crate::core::edge::Edge;
 use crate::core::shortcut::Shortcut;
+use crate::core::standings::Standings;
 use crate::error::Error;
 use crate::metrics::Metrics;
 use crate::protocol::Frontends;
@@ -36,6 +38,7 @@ pub(crate) struct Seeker {
     output: Output,
     inboxes: Inboxes,
     handle: Handle,
+    standings: StandingsOutput,
 }
 
 impl Seeker {
@@ -77,6 +80,7 @@ impl Seeker {
                 format: watch::Sender::default(),
                 book: watch::Sender::new(Arc::new(config.namespaces.clone().into())),
             },
+            standings: StandingsOutput::new(config.apps.clone()),
             config,
             inboxes,
             handle,
@@ -95,6 +99,11 @@ impl Seeker {
     /// The rules of channels. They have those of a node when the gateway serves.
     pub(crate) fn book(&self) -> watch::Receiver<Arc<RuleBook>> {
         self.output.book.subscribe()
+    }
+
+    /// The standings of users.
+    pub(crate) fn standings(&self) -> watch::Receiver<Arc<Standings>> {
+        self.standings.subscribe()
     }
 
     /// Waits for the map. `None`: the gateway was stopped before.
@@ -179,7 +188,7 @@ impl Seeker {
         conditions::set(NO_SHARD_MAP, "", has_bus.then_some(cause));
     }
 
-    fn start(self, found: Found) -> Mesh {
+    fn start(mut self, found: Found) -> Mesh {
         let Found {
             me,
             map,
@@ -190,11 +199,12 @@ impl Seeker {
             ..self.config
         };
         let window_bytes = config.limits.shares.window_bytes;
-        let edge = Edge::new(me, &map, namespaces)
+        let mut edge = Edge::new(me, &map, namespaces)
             .with_window_bytes(window_bytes)
             .with_format(*self.output.format.borrow())
             .with_own_namespaces(config.namespaces.clone());
         self.output.set_book(edge.rules());
+        self.standings.follow_apps(&mut edge);
         Mesh {
             config: Arc::new(config),
             admission: self.admission,
@@ -203,6 +213,7 @@ impl Seeker {
             handle: self.handle.with_shards(edge.shards()),
             book: Arc::clone(edge.rules()),
             edge,
+            standings: self.standings,
             callers: Callers::default(),
             frontends: Frontends::default(),
             shortcut: Shortcut::default(),

@@ -3,6 +3,7 @@
 mod parameters;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Router;
 use axum::extract::{self, Path, State};
@@ -22,6 +23,7 @@ use crate::admission::Denial;
 use crate::connect::{Attempt, RefusalCause, event_source};
 use crate::context::Context;
 use crate::core::access::{Authorization, Caller, Principal, Proof, Subscribe};
+use crate::core::admission::users::TOO_MANY;
 use crate::core::token::Grant;
 use crate::core::worker::Transport;
 use crate::cors::{allow_origin, preflight};
@@ -30,6 +32,9 @@ use crate::request::{bearer, origin, parameter};
 use crate::server::counted;
 use crate::worker::Client;
 use parameters::{Stream, stream_parameters};
+
+/// How long the client of a user with too many connections should wait.
+const USER_LIMIT_WAIT: Duration = Duration::from_secs(5);
 
 /// The headers of each stream.
 const STREAM_HEAD: [(HeaderName, HeaderValue); 3] = [
@@ -88,6 +93,12 @@ async fn open(attempt: &Attempt, app: Option<&Arc<App>>) -> Result<Response, Pro
         None => None,
     };
     let channels = authorize(attempt, app, (grant.as_ref(), is_signed), &stream)?;
+    let user = (grant.as_ref()).and_then(|grant| Some((grant.user_channel()?, grant.issued_at)));
+    if let Some((user, _)) = &user
+        && !attempt.context.users.has_room(app, user)
+    {
+        return Err(Problem::new(ErrorCode::UserLimit, TOO_MANY).after(USER_LIMIT_WAIT));
+    }
     let mut head = axum::http::Response::new(());
     head.headers_mut().extend(STREAM_HEAD);
     allow_origin(head.headers_mut(), app, origin(&request.headers));
@@ -98,7 +109,7 @@ async fn open(attempt: &Attempt, app: Option<&Arc<App>>) -> Result<Response, Pro
                 cursor: stream.cursor,
                 envelope: stream.envelope,
                 rewind: stream.rewind,
-                user: grant.as_ref().and_then(Grant::user_channel),
+                user,
                 valid_for: grant.map(|grant| grant.valid_for),
             });
             let client = Client::admitted(permit, app, session);

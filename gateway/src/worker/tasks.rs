@@ -85,6 +85,7 @@ impl Worker {
             frontends,
             histories,
             tokens,
+            users,
             book,
         } = environment;
         let workers = config.workers.clamp(1, WORKERS_MAX);
@@ -99,7 +100,9 @@ impl Worker {
         };
         Self {
             state: Mutex::new(State {
-                core: worker::Worker::new(id, of_core, Timestamp::now()).among(workers),
+                core: worker::Worker::new(id, of_core, Timestamp::now())
+                    .among(workers)
+                    .with_user_counts(users),
                 effects: Vec::new(),
                 sweeps: HashMap::new(),
                 reported_bytes: 0,

@@ -5,6 +5,7 @@
 //! | `Channels` | histories, interest, rosters, caches, tombstones | `Appender`, `Members`, `Following` |
 //! | `Gateways` | incarnations, publish tables, who is alive | `Following` |
 //! | `Keys` | idempotency keys | `Publishing` |
+//! | `Standings`, `Copies` | revoked and blocked users; the leases of gateways on them | `Revoking` |
 //! | `Presence` | grace periods, how far rosters are known | |
 //! | `Counting` | when subscriber counts are sent | |
 //! | `Hooks` | webhook jobs and doubts | `Webhooks` |
@@ -52,9 +53,11 @@ pub mod record;
 mod replaying;
 pub mod replication;
 mod requests;
+mod revoking;
 pub mod roster;
 mod rosters;
 mod snapshot;
+mod standings;
 pub mod tombstones;
 pub mod work;
 
@@ -91,7 +94,9 @@ use hooks::{Hooks, Webhooks};
 use idempotency::Keys;
 use presence::{Members, Presence};
 use replication::{Leases, Replication};
+use revoking::{Copies, Revoking};
 use rosters::MemberRef;
+use standings::Standings;
 use work::Work;
 
 /// What happens to a shard.
@@ -190,6 +195,8 @@ pub struct Shard {
     channels: Channels,
     gateways: Gateways,
     keys: Keys,
+    standings: Standings,
+    copies: Copies,
     capacity: Capacity,
     presence: Presence,
     counting: Counting,
@@ -213,6 +220,8 @@ impl Shard {
             channels: Channels::new(namespaces),
             gateways: Gateways::default(),
             keys: Keys::default(),
+            standings: Standings::default(),
+            copies: Copies::default(),
             capacity: Capacity::default(),
             presence: Presence::default(),
             counting: Counting::default(),
@@ -369,6 +378,10 @@ impl Shard {
         self.channels
             .expire(now, knows_interest, &mut self.replication, quota);
         self.keys.expire(now, quota);
+        self.standings.expire(now);
+        if self.copies.has_queries() {
+            Revoking::new(self, now, decisions).answer_queries();
+        }
         self.presence
             .remove_orphans(now, &self.gateways.census, &self.channels.rosters);
         while let Some(members) =

@@ -46,7 +46,7 @@ fn as_publish(command: &Command) -> Option<Publish> {
             CommandKind::Disconnect => Content::new(TERMINATE, ""),
             CommandKind::CacheMiss => Content::new(CACHE_MISS, ""),
             CommandKind::Probe(number) => Content::new(CACHE_MISS, number.to_string()),
-            CommandKind::ClearHistory => return None,
+            CommandKind::ClearHistory | CommandKind::Revoke(_) => return None,
         },
         accepted_at: command.accepted_at,
         idempotency: None,

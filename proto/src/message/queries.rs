@@ -11,6 +11,7 @@ use crate::id::{AppId, ConnectionId};
 use crate::presence::{MembersPage, RosterPage};
 use crate::publication::Publication;
 use crate::shard::{Fence, ShardId};
+use crate::standing::Standing;
 
 /// A question to the owner of a shard.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -64,6 +65,12 @@ pub enum QueryKind {
     },
     /// A page of the history of a channel. Since format 2.
     Read(Read),
+    /// The standing of a user. The answer waits until no gateway can act on an earlier one. Since
+    /// format 3.
+    Standing {
+        /// The channel of the user.
+        key: ChannelKey,
+    },
 }
 
 impl QueryKind {
@@ -71,6 +78,7 @@ impl QueryKind {
     pub fn format(&self) -> Format {
         match self {
             Self::Read(read) if matches!(read.from, ReadFrom::Delivered(_)) => Format::Three,
+            Self::Standing { .. } => Format::Three,
             Self::Members { .. } | Self::Read(_) => Format::Two,
             Self::Roster { key, .. } | Self::Channel { key } | Self::Cached { key } => {
                 key.channel.format()
@@ -86,6 +94,7 @@ impl QueryKind {
             | Self::Members { key, .. }
             | Self::Channel { key }
             | Self::Cached { key }
+            | Self::Standing { key }
             | Self::Read(Read { key, .. }) => Some(key),
             Self::Channels { .. } => None,
         }
@@ -113,6 +122,13 @@ pub enum QueryAnswer {
     Channels(ChannelsPage),
     /// To [`QueryKind::Read`].
     History(HistoryPage),
+    /// To [`QueryKind::Standing`].
+    Standing {
+        /// The owner's fence.
+        fence: Fence,
+        /// What all gateways act on.
+        standing: Standing,
+    },
 }
 
 /// Occupied channels of a shard, in order of their names.
@@ -169,7 +185,7 @@ impl QueryAnswer {
             Self::Roster(page) => page.fence,
             Self::Members(page) => page.fence,
             Self::Channel(attendance) => attendance.fence,
-            Self::Cached { fence, .. } => *fence,
+            Self::Cached { fence, .. } | Self::Standing { fence, .. } => *fence,
             Self::Channels(page) => page.fence,
             Self::History(page) => page.fence,
         }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{CachedEvent, LinkKind, QueryAnswer};
+use super::{CachedEvent, LinkKind, QueryAnswer, StandingChanges};
 use crate::channel::ChannelKey;
 use crate::id::{Incarnation, NodeRef};
 use crate::inspection::Answer;
@@ -120,6 +120,8 @@ pub enum Reply {
         /// sent.
         next: u64,
     },
+    /// To [`Request::Standings`](super::Request::Standings), or after a change.
+    Standings(StandingChanges),
 }
 
 /// The recent number of subscribers of a channel at all gateways.
@@ -218,4 +220,6 @@ pub enum Refusal {
     RosterFull,
     /// The channel is durable, and the owner cannot write to its disk.
     DiskFull,
+    /// The shard has no room for the standing of another user of this app. Since format 3.
+    StandingsFull,
 }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Query, ReadShared, Repair};
+use super::{CopyStandings, Query, ReadShared, Repair};
 use crate::channel::ChannelKey;
 use crate::compat::PublishWire;
 use crate::content::Content;
@@ -11,6 +11,7 @@ use crate::inspection::Question;
 use crate::position::Position;
 use crate::presence::Member;
 use crate::shard::{Fence, ShardId};
+use crate::standing::Revocation;
 use crate::time::UnixTime;
 
 /// Requests of a gateway to one node, collected while the previous message was sent.
@@ -69,6 +70,8 @@ pub enum Request {
     NoMembersExcept(NoMembersExcept),
     /// Start or stop to rely on the node's shared link.
     ReadShared(ReadShared),
+    /// Ask for the standings of users, and for a lease on them.
+    Standings(CopyStandings),
 }
 
 impl Request {
@@ -85,6 +88,7 @@ impl Request {
             Self::Exit(exit) => Some(exit.place.fence),
             Self::MembersComplete(stated) => Some(stated.place.fence),
             Self::Query(query) => Some(query.fence),
+            Self::Standings(copy) => Some(copy.fence),
             Self::Map { .. }
             | Self::Inspect { .. }
             | Self::Repair(_)
@@ -148,6 +152,8 @@ pub enum CommandKind {
     Probe(u64),
     /// Appends [`Body::Clear`](crate::publication::Body::Clear). Since format 2.
     ClearHistory,
+    /// Changes the standing of the channel's user. Since format 3.
+    Revoke(Revocation),
 }
 
 /// Identifies a publish that its publisher may repeat, also through another gateway. It has

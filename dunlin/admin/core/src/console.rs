@@ -151,6 +151,7 @@ impl Survey {
             all.events
                 .extend(evidence.events.into_iter().chain(evidence.anonymous));
             all.left_out += evidence.left_out;
+            all.restrictions = all.restrictions.max(evidence.restrictions);
         }
         all.connections
             .sort_by_key(|connection| Reverse(size(connection)));

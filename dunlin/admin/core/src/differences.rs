@@ -196,7 +196,12 @@ fn access(app: &App) -> impl fmt::Debug {
             app.client_events,
             app.members_are_users,
         ),
-        (app.authentication_timeout, &app.issuers, app.bare_paths),
+        (
+            app.authentication_timeout,
+            &app.issuers,
+            app.bare_paths,
+            app.revocable_for,
+        ),
         app.centrifuge.as_deref().map(of_centrifuge),
     )
 }

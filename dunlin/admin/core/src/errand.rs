@@ -19,6 +19,7 @@ use serde_json::Value;
 
 use crate::api::channels::{HistorySearch, ListCursor, TestEvent};
 use crate::api::usage::AppRange;
+use crate::revoking::UserChange;
 
 /// Bytes of a reply in one message. Their second encoding at most doubles them.
 const FRAGMENT_BYTES: usize = 128 * 1_024;
@@ -50,6 +51,10 @@ pub enum Errand {
     /// Closes the connections that an inquiry finds for a user. The reply is their number, or null at a
     /// gateway that lacks the app.
     Disconnect(AppId, std::sync::Arc<str>),
+    /// Checks a revocation without performing it. Since format 3, like the next.
+    CheckRevocation(UserChange),
+    /// The reply is the user's [`Restrictions`](crate::revoking::Restrictions).
+    Revoke(UserChange),
     /// Asks about single clients. Gateways may send it too, on `admin.watch`.
     Inquiry(crate::console::Inquiry),
     /// Returns [`Digests`](crate::differences::Digests) of the settings of a gateway. Since format 3.

@@ -35,6 +35,7 @@ pub mod overview;
 pub mod patch;
 pub mod plans;
 pub mod problems;
+pub mod revoking;
 pub mod rollout;
 pub mod roster;
 pub mod rules;

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use proto::error::ErrorCode;
 use proto::id::AppId;
 use proto::outcome::{Operation, Tally, Verdict};
 use proto::time::Timestamp;
@@ -21,6 +22,13 @@ const REFUSALS_MIN: u64 = 15;
 const REFUSALS_WITHIN: Duration = Duration::from_secs(20);
 /// Most reasons in a cause.
 const REASONS_MAX: usize = 3;
+
+/// Refusals that the app has ordered for single users. They say nothing about its other users.
+const INTENDED: [ErrorCode; 3] = [
+    ErrorCode::RevokedToken,
+    ErrorCode::BlockedUser,
+    ErrorCode::UserLimit,
+];
 
 /// The requests of the last seconds.
 #[derive(Debug, Default)]
@@ -98,7 +106,9 @@ impl Outcomes {
         };
         let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for ((app, operation, outcome), number) in &sum.total.0 {
-            if outcome.verdict == verdict {
+            // An operator may want to raise a limit, but has nothing to correct about a ban.
+            let is_ban = verdict == Verdict::Refused && is_intended(outcome.reason);
+            if outcome.verdict == verdict && !is_ban {
                 let group = groups.entry((app.as_ref(), *operation)).or_default();
                 group.push((*number, outcome.reason));
             }
@@ -239,7 +249,7 @@ impl<'a> Runs<'a> {
         for is_accepted in [true, false] {
             for (app, operation, _, reason, number) in rows
                 .clone()
-                .filter(|row| (row.2 == Verdict::Accepted) == is_accepted)
+                .filter(|row| (row.2 == Verdict::Accepted) == is_accepted && !is_intended(row.3))
             {
                 let operations = BTreeSet::from([operation, Operation::Request]);
                 for key in operations
@@ -282,6 +292,10 @@ impl<'a> Runs<'a> {
     }
 }
 
+fn is_intended(reason: &str) -> bool {
+    INTENDED.iter().any(|code| code.as_str() == reason)
+}
+
 fn plural(operation: Operation) -> &'static str {
     match operation {
         Operation::Connect => "connections",
@@ -294,7 +308,6 @@ fn plural(operation: Operation) -> &'static str {
 
 #[cfg(test)]
 mod tests {
-    use proto::error::ErrorCode;
     use proto::outcome::Outcome;
 
     use super::*;
@@ -388,6 +401,12 @@ mod tests {
                 cause(&[&[("", operation, refusal, 1_000)]]),
                 None,
                 "strangers"
+            );
+        }
+        for code in INTENDED {
+            assert_eq!(
+                cause(&[&[("shop", Operation::Connect, code.into(), 100)]]),
+                None
             );
         }
         let mixed = [Operation::Connect, Operation::Publish]

@@ -27,7 +27,7 @@ use crate::channels::owners::Owners;
 use crate::errands::GatewayHandles;
 use crate::inspect::answer;
 use crate::reporter::Parts;
-use crate::{Admin, Role};
+use crate::{Admin, Role, revoking};
 
 /// The parts of this process that have evidence.
 #[derive(Default)]
@@ -91,7 +91,15 @@ pub(crate) async fn reply(
 ) -> Reply {
     let sources = &admin.errands.sources;
     let evidence = match inquiry {
-        Inquiry::Clients(subject, only) => clients(sources.recorder()?, subject, only).await?,
+        Inquiry::Clients(subject, only) => Evidence {
+            restrictions: match (&subject, gateway) {
+                (Subject::User(app, user), Ok(gateway)) => {
+                    revoking::restrictions(gateway, app, user)
+                }
+                _ => None,
+            },
+            ..clients(sources.recorder()?, subject, only).await?
+        },
         Inquiry::Lagging(app) => connections(sources.recorder()?, Selection::Lagging(app)).await?,
         Inquiry::Largest(app) => connections(sources.recorder()?, Selection::Largest(app)).await?,
         Inquiry::Errors(app) => {

@@ -54,6 +54,28 @@ export const userActions = (app, user) =>
     "Disconnect",
   );
 
+/** For a user of a revocable app. @param {string} app @param {string} user @param {Restrictions} restrictions */
+export function revokeActions(app, user, { blocked_until }) {
+  /** @param {string} verb @param {string} text @param {string} flag @param {object} times */
+  const action = (verb, text, flag, times) =>
+    button(
+      {
+        verb,
+        object: user,
+        path: () => "/admin/users/revoke",
+        command: () => `dunlin revoke ${quoted(user)} --app ${quoted(app)} ${flag}`,
+        body: { app, user, ...times },
+      },
+      text,
+    );
+  return [
+    action("Revoke", "Revoke tokens", "", {}),
+    blocked_until
+      ? action("Unblock", "Unblock", "--unblock", { issued_before: 0, block_s: 0 })
+      : action("Block", "Block for a day", "--block 24h", { block_s: 86_400 }),
+  ];
+}
+
 /** @param {State} state @param {number} number @param {string} owner */
 export function shardActions(state, number, owner) {
   const others = named(state.nodes)

@@ -61,6 +61,13 @@ interface ClientList {
   events: RecordedEvent[];
   left_out: number;
   unanswered: Unanswered[];
+  restrictions?: Restrictions;
+}
+
+/** What is in force for a user of a revocable app, in seconds since 1970. */
+interface Restrictions {
+  issued_before: number | null;
+  blocked_until: number | null;
 }
 
 /** `/admin/inspect/errors`. */

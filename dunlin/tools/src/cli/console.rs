@@ -7,6 +7,7 @@ mod channels;
 mod clients;
 pub mod disconnect;
 pub mod explain;
+pub mod revoke;
 pub mod test_event;
 mod text;
 pub mod trace;

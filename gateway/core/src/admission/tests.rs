@@ -107,6 +107,7 @@ fn a_refusal_has_a_retry_time() {
     let rate = Some(Rate { burst: 2, per_s: 4 });
     let of_app = AppLimits {
         connections_max: None,
+        connections_per_user_max: None,
         connects: rate,
         requests: rate,
         publishes: rate,

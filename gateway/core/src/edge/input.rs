@@ -141,6 +141,13 @@ pub enum Input {
         /// The question.
         question: Question,
     },
+    /// A worker has closed the connections that a snapshot of the standings bars.
+    StandingsApplied {
+        /// The worker.
+        worker: WorkerId,
+        /// The number of the snapshot.
+        number: u64,
+    },
     /// Begin or end to send probes. A new edge sends none.
     Probe(bool),
     /// A message from the bus.

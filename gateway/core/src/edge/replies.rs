@@ -7,7 +7,7 @@ use proto::error::ErrorCode;
 use proto::id::{ClusterUuid, Incarnation, NodeRef};
 use proto::message::{
     JoinResult, MissedPublications, NodeBeat, PublishResult, Published, QueryAnswer, Refusal,
-    Replies, Reply, Request, Subscribers,
+    Replies, Reply, Request, StandingChanges, Subscribers,
 };
 use proto::position::Position;
 use proto::shard::{Fence, MapUpdate, ShardId};
@@ -83,6 +83,7 @@ impl Edge {
                     }
                 }
                 Reply::Queried { id, result } => self.queried(now, from, id, result, effects),
+                Reply::Standings(changes) => self.standing_changes(now, from, changes, effects),
                 Reply::Unrepairable { below, link } => {
                     self.unrepairable(now, &from.id, link, below, effects)
                 }
@@ -169,6 +170,7 @@ impl Edge {
     ) {
         self.uplinks.change_owner(now, &self.owners[shard], effects);
         self.probing.change_owner();
+        self.copying.ask(now, &self.owners[shard], effects);
         self.following(now, effects).begin_pass(shard, Kind::Rejoin);
         self.has_new_owner = true;
     }
@@ -415,6 +417,28 @@ impl Edge {
             // The timer repeats the query.
             Ok(_) | Err(_) => {}
         }
+    }
+
+    /// The leases of an earlier owner stay valid until they end, but it grants no more.
+    fn standing_changes(
+        &mut self,
+        now: Timestamp,
+        from: &NodeRef,
+        changes: StandingChanges,
+        effects: &mut Vec<Effect>,
+    ) {
+        let (shard, fence) = (changes.shard, changes.fence);
+        if self
+            .owners
+            .get(shard)
+            .is_none_or(|route| fence < route.fence)
+        {
+            return;
+        }
+        if self.owners.hear(shard, from, fence) {
+            self.change_owner(now, shard, effects);
+        }
+        self.copying.receive(now, &self.owners, changes, effects);
     }
 
     /// The owner asks for the members and the interest in a shard.

@@ -33,6 +33,14 @@ pub enum CloseReason {
     Unauthenticated,
     /// The client's token has expired.
     TokenExpired,
+    /// The backend has revoked a token of the client.
+    TokenRevoked,
+    /// The backend has blocked the client's user.
+    Blocked,
+    /// The gateway cannot tell whether the client's token is revoked.
+    StandingUnknown,
+    /// The client's user has too many connections.
+    UserLimit,
     /// The key of the client's token is not known yet.
     KeysUnavailable,
     /// The client reads too slowly.
@@ -57,7 +65,7 @@ pub enum CloseReason {
 
 impl CloseReason {
     /// All of them, for the reference page.
-    pub const ALL: [Self; 24] = [
+    pub const ALL: [Self; 28] = [
         Self::ProtocolError,
         Self::InvalidText,
         Self::Unsupported,
@@ -72,6 +80,10 @@ impl CloseReason {
         Self::Terminated,
         Self::Unauthenticated,
         Self::TokenExpired,
+        Self::TokenRevoked,
+        Self::Blocked,
+        Self::StandingUnknown,
+        Self::UserLimit,
         Self::KeysUnavailable,
         Self::OverCapacity,
         Self::TooManyMessages,
@@ -100,6 +112,10 @@ impl CloseReason {
             Self::Terminated => "terminated",
             Self::Unauthenticated => "unauthenticated",
             Self::TokenExpired => "token_expired",
+            Self::TokenRevoked => "token_revoked",
+            Self::Blocked => "blocked",
+            Self::StandingUnknown => "standing_unknown",
+            Self::UserLimit => "user_limit",
             Self::KeysUnavailable => "keys_unavailable",
             Self::OverCapacity => "slow_consumer",
             Self::TooManyMessages => "too_many_messages",
@@ -129,6 +145,14 @@ impl Close {
             reason,
             message: message.into(),
         }
+    }
+
+    /// The end of a client that has waited too long for the standing of its user.
+    pub fn standing_unknown() -> Self {
+        Self::new(
+            CloseReason::StandingUnknown,
+            "no node has confirmed that the user's tokens are not revoked; connect again",
+        )
     }
 
     /// The end of a client that is sent on or moved to another gateway.

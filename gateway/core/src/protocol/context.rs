@@ -114,6 +114,13 @@ pub enum Action {
     /// The client has proved to be the user of this channel. The channel is acknowledged as soon as the
     /// backend can reach the client, and its steps pass [`Session::filter`](super::Session::filter).
     Identify(ChannelName),
+    /// The route has verified who the client is. The worker need not follow the user's channel.
+    Authenticate {
+        /// The channel of the user.
+        user: ChannelName,
+        /// The `iat` of the token, if it is one that a backend can revoke.
+        issued_at: Option<u64>,
+    },
     /// Handle a message that the client has sent by another way.
     Receive(Bytes),
     /// End a subscription, if there is one. The worker goes on following the channel of the user.
@@ -206,6 +213,19 @@ pub enum Metric {
     NotResumed,
     /// The client sent something that is no command.
     Malformed,
+}
+
+impl Action {
+    /// The channel of the user that the client has proved to be.
+    pub(crate) fn user(&self) -> Option<&ChannelName> {
+        match self {
+            Self::Identify(user) | Self::Authenticate { user, .. } => Some(user),
+            Self::Join(subscription, _) => {
+                Some(subscription.authorization.channel()).filter(|it| it.user().is_some())
+            }
+            _ => None,
+        }
+    }
 }
 
 impl Context<'_> {

@@ -25,6 +25,7 @@ mod tests;
 
 use std::sync::Arc;
 
+use proto::channel::ChannelName;
 use serde::Deserialize;
 
 use super::Transport;
@@ -77,6 +78,11 @@ pub struct Viewer {
 }
 
 impl Viewer {
+    /// The name under which the connections of the account are counted.
+    pub fn user_channel(&self) -> ChannelName {
+        ChannelName::of_user(&self.account.to_string()).expect("a number is a valid id")
+    }
+
     fn may(&self, scope: &str) -> bool {
         self.scopes
             .split(' ')
@@ -98,6 +104,8 @@ impl Refusal {
     pub const INVALID_TOKEN: Self = Self::new(401, "Invalid access token");
     pub const FOREIGN_LIST: Self = Self::new(401, "Not authorized to stream this list");
     pub const TOO_MANY: Self = Self::new(429, "Too many requests");
+    /// The account has reached `connections_per_user_max`.
+    pub const USER_LIMIT: Self = Self::new(429, "Too many connections");
     pub const UNEXPECTED: Self = Self::new(500, "An unexpected error occurred");
     pub const FULL: Self = Self::new(503, "Too many connections");
 

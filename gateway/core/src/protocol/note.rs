@@ -7,9 +7,6 @@ use super::{Action, Context};
 /// It changes nothing for the client.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Note {
-    /// The client has proved to be this user. Not needed if it subscribes to the user's channel, or
-    /// becomes a member.
-    User(String),
     /// The name and the version of its library.
     Library(String),
     /// The client has sent something that is no request, and gets this message.

@@ -116,7 +116,8 @@ pub(super) fn verify(
         return Err(Error::expired(Some(&terms.user)));
     }
     terms.expire_at = terms.expire_at.or(exp);
-    Ok(Grant::of_terms(terms, now))
+    let issued_at = date(claims, "iat").unwrap_or_default();
+    Ok(Grant::of_terms(terms, (issued_at, exp), now))
 }
 
 /// A time, which Centrifugo also reads from a text, and before 1970.

@@ -7,6 +7,7 @@ use proto::app::issuer::Issuer;
 use proto::app::template::Template;
 use proto::channel::ChannelName;
 use proto::presence::User;
+use proto::standing::AHEAD_SECS_MAX;
 use proto::time::UnixTime;
 use serde_json::{Value, json};
 
@@ -24,6 +25,12 @@ pub struct Grant {
     pub user: Option<User>,
     /// When it expires, in seconds since 1970.
     pub exp: u64,
+    /// Its `iat`. Zero: it has none.
+    pub issued_at: u64,
+    /// The claim `exp`, which `expire_at` of a Centrifuge token does not replace here.
+    accepted_until: u64,
+    /// Whether it has a `sub` that is not empty, even if that names no user.
+    has_subject: bool,
     /// How long it was still valid when it was verified.
     pub valid_for: Duration,
     /// The further claims of a Centrifuge token. `None` for other tokens.
@@ -73,6 +80,27 @@ impl Grant {
     /// The channel by which the backend ends the connections of its user.
     pub fn user_channel(&self) -> Option<ChannelName> {
         ChannelName::of_user(&self.user.as_ref()?.id).ok()
+    }
+
+    /// Checks that a revocation could end the token, and would be kept until it has expired.
+    pub(super) fn check_revocable(&self, life_max: Duration, now: UnixTime) -> Result<(), Error> {
+        let is_valid = |user: &User| ChannelName::of_user(&user.id).is_ok();
+        let problem = if self.has_invalid_user
+            || !self.user.as_ref().map_or(!self.has_subject, is_valid)
+        {
+            "names a user that cannot be revoked; an id is an integer, or a text of at most 128 bytes without control characters"
+        } else if self.user.is_none() {
+            return Ok(());
+        } else if self.issued_at == 0 {
+            "has no iat as a number, which an app with revocable_for_s requires"
+        } else if self.issued_at > now.secs() + AHEAD_SECS_MAX {
+            return Err(Error::Early);
+        } else if self.accepted_until > self.issued_at + life_max.as_secs() {
+            "needs an exp that is at most revocable_for_s after its iat"
+        } else {
+            return Ok(());
+        };
+        Err(Error::Malformed(problem))
     }
 
     /// All of it, for operators.
@@ -155,8 +183,13 @@ impl Grant {
         Ok(grant)
     }
 
-    /// The grant of a token for Centrifuge. It has no patterns.
-    pub(super) fn of_terms(terms: Terms, now: UnixTime) -> Self {
+    /// The grant of a token for Centrifuge. It has no patterns. `claims`: its `iat` and its `exp`.
+    pub(super) fn of_terms(
+        terms: Terms,
+        claims: (Option<u64>, Option<u64>),
+        now: UnixTime,
+    ) -> Self {
+        let (issued_at, exp) = claims;
         let user = Some(&terms.user).filter(|id| !id.is_empty());
         Self {
             user: user.map(|id| User {
@@ -164,6 +197,9 @@ impl Grant {
                 info: None,
             }),
             exp: terms.expire_at.filter(|at| *at > 0).unwrap_or(u64::MAX),
+            issued_at: issued_at.unwrap_or_default(),
+            accepted_until: exp.unwrap_or(u64::MAX),
+            has_subject: user.is_some(),
             valid_for: terms.valid_for(now).unwrap_or(Duration::MAX),
             terms: Some(Box::new(terms)),
             is_of_issuer: false,
@@ -200,6 +236,9 @@ impl Grant {
                 info: info.map(Into::into),
             }),
             exp,
+            issued_at: claims.date("iat").ok().flatten().unwrap_or_default(),
+            accepted_until: exp,
+            has_subject: claims.raw("sub").is_some_and(|sub| sub.get() != r#""""#),
             valid_for: UnixTime(exp.saturating_mul(1_000_000)).since(now),
             terms: None,
             is_of_issuer: false,

@@ -33,11 +33,13 @@ use crate::workers::{ConnectionIndex, WORKERS_MAX, WorkerId};
 mod accounting;
 mod apps;
 mod closing;
+mod identifying;
 mod observing;
 mod sessions;
 mod turns;
 
 pub(super) use closing::CLIENT_CLOSED;
+use identifying::Users;
 pub(super) use observing::Ending;
 use observing::Observer;
 pub use observing::Remote;
@@ -67,6 +69,7 @@ pub(super) struct Clients<S> {
     /// Clients with queued data that has not been offered to the socket yet.
     dirty: Vec<ConnectionIndex>,
     turns: Turns,
+    users: Users,
     tasks: VecDeque<(ConnectionIndex, Task)>,
     /// Reused for each call of a session.
     actions: Vec<Action>,
@@ -132,6 +135,7 @@ impl<S: io::Write> Clients<S> {
             },
             dirty: Vec::new(),
             turns: Turns::among(1),
+            users: Users::default(),
             tasks: VecDeque::new(),
             actions: Vec::new(),
             panics: PanicWatch::default(),

@@ -26,6 +26,7 @@ mod moving;
 mod panics;
 mod readers;
 mod rules;
+mod standings;
 mod users;
 
 pub(crate) const NOW: Timestamp = Timestamp(5_000_000);
@@ -151,7 +152,6 @@ impl Bench {
             channels: vec![allowed("room")],
             cursor: vec![None],
             rewind: None,
-
             user: None,
             envelope: false,
             valid_for,

@@ -73,7 +73,7 @@ impl Timers {
         let after = match &client.stage {
             Stage::Closing { since } => Some(until(*since, CLOSE_PATIENCE)),
             Stage::Open(open) => {
-                let is_waiting = !client.output.is_held() && !client.output.outbox.is_empty();
+                let is_waiting = !client.output.is_withheld() && !client.output.outbox.is_empty();
                 let goes_on_at = open
                     .account
                     .as_ref()
@@ -131,7 +131,7 @@ fn check<S: io::Write>(clients: &mut Clients<S>, hub: &Hub, index: ConnectionInd
         }
         return;
     }
-    if !client.output.is_held() {
+    if !client.output.is_withheld() {
         let age = client.output.outbox.mark(now);
         if age >= age_max {
             let message = format!("reading too slowly: data waited for {} s", age.as_secs());

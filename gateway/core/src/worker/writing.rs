@@ -7,6 +7,7 @@ use super::client::Stage;
 use super::clients::{CLIENT_CLOSED, Clients, Task};
 use crate::hub::Hub;
 use crate::output::Write;
+use crate::protocol::Close;
 use crate::workers::ConnectionIndex;
 
 /// Empties outboxes.
@@ -68,9 +69,16 @@ impl<S: io::Write> Writer<'_, S> {
     /// The socket has taken all that can be written.
     fn drained(&mut self, index: ConnectionIndex) {
         self.clients.count_waiting(index);
+        let max = self.clients.config.outbox_bytes_max;
         let Some(client) = self.clients.get_mut(index) else {
             return;
         };
+        if client.output.is_suspended {
+            if client.output.outbox.excess() > max {
+                self.clients.close(index, &Close::standing_unknown());
+            }
+            return self.check_budget();
+        }
         debug_assert!(
             client.counted == 0 || client.output.is_held(),
             "a drained client uses no budget"

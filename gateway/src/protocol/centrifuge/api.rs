@@ -23,6 +23,7 @@ use proto::format::Format;
 use proto::outcome::Operation;
 use proto::position::Position;
 use proto::rules::RuleBook;
+use proto::time::UnixTime;
 use serde::Serialize;
 use serde_json::json;
 
@@ -340,6 +341,11 @@ impl Api {
                 .clear(authorization)
                 .await
                 .map(|_| "{}".into())?,
+            Call::Revoke(user, request) => {
+                let change = request.check(app, UnixTime::now())?;
+                Box::pin(context.mesh.revoke(user.key().clone(), change)).await?;
+                "{}".into()
+            }
             _ if !has_reader => "{}".into(),
             call => Box::pin(self.read(call)).await?,
         };

@@ -7,6 +7,7 @@ use axum::extract::Request;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
+use proto::error::ErrorCode;
 use proto::outcome::Outcome;
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 
@@ -143,7 +144,11 @@ impl Call {
             .applicant
             .user
             .get_or_init(|| viewer.account.to_string().into());
-        Ok(viewer)
+        let users = &self.attempt.context.users;
+        match users.has_room(&self.instance.app, &viewer.user_channel()) {
+            true => Ok(viewer),
+            false => Err(Refusal::USER_LIMIT),
+        }
     }
 
     async fn event_stream(&self) -> Result<Response, Refusal> {
@@ -271,6 +276,7 @@ impl Call {
         }
         let cause = match refusal {
             Refusal::TOO_MANY | Refusal::FULL => RefusalCause::Limit,
+            Refusal::USER_LIMIT => RefusalCause::of(ErrorCode::UserLimit),
             _ => RefusalCause::Request(Outcome::of_status(refusal.status, refusal.text)),
         };
         self.attempt

@@ -15,7 +15,7 @@ pub enum Kind {
     Repair,
     /// Publications that have left the repair log, in durable channels.
     Durable,
-    /// Idempotency keys.
+    /// Idempotency keys, and the standings of users.
     Keys,
     /// The last events of cache channels.
     Cache,

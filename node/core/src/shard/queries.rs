@@ -59,6 +59,7 @@ impl<'a> Queries<'a> {
             QueryKind::Read(read) => {
                 QueryAnswer::History(self.page(read).ok_or(Refusal::Overloaded)?)
             }
+            QueryKind::Standing { .. } => unreachable!("its answer waits for gateways"),
         })
     }
 

@@ -22,9 +22,13 @@ use proto::position::{Epoch, Position};
 use proto::presence::User;
 use proto::publication::Publication;
 use proto::shard::{Fence, ShardId};
+use proto::standing::UserStanding;
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::hooks::outbox::HookRecord;
+
+/// Most bytes of a standing on the wire.
+pub(super) const STANDING_BYTES: usize = 384;
 
 /// What has changed in one shard.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -161,6 +165,8 @@ pub enum Record {
         /// Their offsets.
         offsets: Range<u64>,
     },
+    /// Format 3: the present standings of some users.
+    Standings(Vec<UserStanding>),
 }
 
 /// The next items of a list that is too long for one record.
@@ -376,6 +382,7 @@ impl Record {
                 }
                 Self::Hook(record) => record.bytes(),
                 Self::Keys(keys) => keys.len() * 64,
+                Self::Standings(users) => users.len() * STANDING_BYTES,
                 Self::Closed(epochs) => epochs.len() * 9,
                 Self::Tombstones(stones) => stones.len() * 32,
                 Self::Channel(piece) => piece.bytes(),

@@ -37,6 +37,7 @@ impl Shard {
                     channels.tombstones.restore(now, piece);
                 }
             }
+            Record::Standings(users) => self.standings.insert(now, users),
             Record::Closed(epochs) => channels.epochs.close(epochs),
             Record::Channel(piece) => channels.restore(now, *piece, None),
             Record::Presence(piece) => channels.restore(now, piece.channel, Some(&piece.roster)),
@@ -117,6 +118,7 @@ impl Shard {
     pub fn age(&mut self, now: Timestamp, is_served: bool, quota: &mut Quota) {
         self.channels.age(now, is_served, &self.replication, quota);
         self.keys.expire(now, quota);
+        self.standings.expire(now);
     }
 
     /// Drops the publish tables of dead gateways at a standby. Because of probes, every gateway

@@ -22,6 +22,7 @@ use super::probing::Probing;
 use super::publish_table::Admission;
 use super::publishing::Publishing;
 use super::queries::Queries;
+use super::revoking::Revoking;
 
 /// Most counts that a join sends. Ticks send the rest.
 const COUNTS_MAX: usize = 16;
@@ -73,6 +74,12 @@ impl Shard {
                         ),
                         CommandKind::ClearHistory => Publishing::new(shard, now, decisions)
                             .command(key, Body::Clear, accepted_at, standby),
+                        CommandKind::Revoke(change) => Revoking::new(shard, now, decisions).revoke(
+                            key,
+                            change,
+                            accepted_at,
+                            standby,
+                        ),
                         CommandKind::CacheMiss => {
                             shard.channel_changes.push(ChangeKind::CacheMissed.of(&key));
                             Ok(Outcome::Skipped)
@@ -105,6 +112,17 @@ impl Shard {
                         }
                         Ok(Outcome::Skipped)
                     })
+                }
+                Request::Standings(request) => {
+                    return Revoking::new(self, now, decisions).copy(from, request);
+                }
+                Request::Query(Query {
+                    id,
+                    fence,
+                    what: QueryKind::Standing { key },
+                    ..
+                }) if fence == self.tenure.fence => {
+                    return Revoking::new(self, now, decisions).query(from, id, &key);
                 }
                 Request::Query(query) => Reply::Queried {
                     id: query.id,

@@ -162,6 +162,7 @@ fn head(
         channels,
         gateways,
         keys,
+        standings,
         hooks,
         ..
     } = shard;
@@ -170,6 +171,8 @@ fn head(
         tables: gateways.pieces(),
     })];
     head.extend(chunks(&keys.pieces(now).collect::<Vec<_>>(), Record::Keys));
+    let users = standings.since(now, 0).into_iter().map(|(_, user)| user);
+    head.extend(chunks(&Vec::from_iter(users), Record::Standings));
     head.extend(tombstones(now, channels, is_included));
     head.extend(chunks(&channels.epochs.closed(), Record::Closed));
     head.extend(hooks.outbox.pieces(now).map(Record::Hook));

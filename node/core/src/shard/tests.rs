@@ -2,6 +2,7 @@ mod branches;
 mod feeding;
 mod memory;
 mod probing;
+mod revoking;
 
 use std::time::Duration;
 

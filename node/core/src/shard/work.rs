@@ -30,11 +30,12 @@ pub struct Work {
 }
 
 impl Work {
-    /// Counts a request of any kind. A probe counts as no work.
+    /// Counts a request of any kind. Probes and leases count as no work, because an idle shard has them too.
     pub fn count(&mut self, request: &Request) {
         match request {
             Request::Publish(publish) => self.publish(publish.content.data.as_bytes().len()),
             Request::Command(command) if matches!(command.kind, CommandKind::Probe(_)) => {}
+            Request::Standings(_) => {}
             Request::Command(_) => self.publish(0),
             _ => self.request(),
         }

@@ -38,6 +38,23 @@ kinds! {
         "Check `jwks_url`, that the gateways reach it, and that it lists a key.",
     );
 
+    /// The gateway has no lease on the standings of some shards.
+    STANDINGS_UNKNOWN = Kind::new(
+        "standings_unknown",
+        Impact::Outage,
+        "A gateway cannot tell whether some users are revoked, so their clients receive nothing and their tokens get errors",
+        "Check that the gateway reaches NATS, and that all shards are served. Only apps with `revocable_for_s` are affected.",
+    )
+    .grace_s(3);
+
+    /// It lasts for an hour.
+    STANDINGS_LOST = Kind::new(
+        "standings_lost",
+        Impact::Risk,
+        "Revocations or blocks were lost with the last copy of their shard, so those users have access again",
+        "Repeat the revocations and blocks that are still needed. With `durable`, they survive a crash of all nodes.",
+    );
+
     /// The subject is the app and the name of the proxy.
     BACKEND_FAILS = Kind::new(
         "backend_fails",

@@ -4,6 +4,8 @@ pub use proto::console::record::Group;
 pub use proto::console::{Connection, Event, Kind, Operation, State, Subscription};
 use serde::{Deserialize, Serialize};
 
+use crate::revoking::Restrictions;
+
 /// A process whose part of an answer is missing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Unanswered {
@@ -22,6 +24,9 @@ pub struct Clients {
     /// The number of connections and events that are not listed.
     pub left_out: u64,
     pub unanswered: Vec<Unanswered>,
+    /// Only for a user of a revocable app.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restrictions: Option<Restrictions>,
 }
 
 /// `/admin/inspect/errors`.

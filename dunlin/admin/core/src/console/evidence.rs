@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::ROWS_MAX;
 use crate::api::console::{Connection, Event, Group, Operation};
+use crate::revoking::Restrictions;
 
 /// Most present subscribers without a user in a reply, and most past ones.
 pub const UNIDENTIFIED_MAX: usize = 32;
@@ -55,6 +56,9 @@ pub struct Evidence {
     /// Channels with subscribers that the operator may have meant.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub similar: Vec<Arc<str>>,
+    /// Of the user in question, if its app is revocable.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restrictions: Option<Restrictions>,
 }
 
 impl Evidence {

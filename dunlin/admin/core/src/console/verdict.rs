@@ -337,7 +337,7 @@ impl Case {
                 connection: event.connection.map(|id| id.to_string()),
                 may_return: matches!(
                     event.reason.as_deref(),
-                    Some("expired" | "expired_token" | "rate_limited")
+                    Some("expired" | "expired_token" | "revoked_token" | "rate_limited")
                 ),
                 finding: Verdict::Refused.because(reason),
             })

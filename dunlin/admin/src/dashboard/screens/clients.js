@@ -1,6 +1,6 @@
 // Some clients, those that lag, one user, and one connection.
 
-import { userActions } from "../actions.js";
+import { revokeActions, userActions } from "../actions.js";
 import { link } from "../address.js";
 import { dim, facts, foreign, h, section, title } from "../dom.js";
 import { amount, time } from "../format.js";
@@ -72,9 +72,18 @@ export function users(state, [app = "", user = ""]) {
   if (!mayReadContent()) return signIns(state, heading, app, user);
   const asked = inspect(state, "user", { app, id: user });
   const mayBeConnected = Boolean(asked.value?.connections.length || asked.value?.unanswered.length);
+  const restrictions = asked.value?.restrictions;
   return [
-    h("div.top", {}, heading, traceLink({ app, user }), mayBeConnected && userActions(app, user)),
+    h(
+      "div.top",
+      {},
+      heading,
+      traceLink({ app, user }),
+      mayBeConnected && userActions(app, user),
+      restrictions && revokeActions(app, user, restrictions),
+    ),
     reply(asked, whereabouts),
+    restrictions && restricted(restrictions),
     section("Did this user get a message?", question(state, { app, user }, { isFixed: true })),
     asked.value?.connections.map((connection) =>
       section(["Connection ", connectionLink(connection.id)], describe(connection, { app, user })),
@@ -134,6 +143,12 @@ function whereabouts({ connections, unanswered }) {
     lagging > 0 && h("span.wait", {}, amount(lagging, "connection lags.", "connections lag.")),
   );
 }
+
+/** @param {Restrictions} restrictions */
+const restricted = ({ issued_before, blocked_until }) => [
+  blocked_until !== null && h("p.bad", {}, `Blocked until ${time(blocked_until * 1_000)}.`),
+  issued_before !== null && h("p", {}, `Tokens issued before ${time(issued_before * 1_000)} are revoked.`),
+];
 
 /** @param {Connection} connection @param {Query} client whom the links ask about */
 const describe = (connection, client) =>

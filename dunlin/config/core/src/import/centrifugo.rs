@@ -84,12 +84,12 @@ fn convert(settings: &Settings, version: Version) -> Lookup {
         "payload_bytes_max": PAYLOAD_BYTES_LIMIT,
         "centrifuge": centrifuge,
     }));
-    let to = "connects_per_s";
-    put(
-        &mut app,
-        to,
-        old.count("client.connection_rate_limit", to, 1..=COUNT_MAX),
-    );
+    for (key, to) in [
+        ("client.connection_rate_limit", "connects_per_s"),
+        ("client.user_connection_limit", "connections_per_user_max"),
+    ] {
+        put(&mut app, to, old.count(key, to, 1..=COUNT_MAX));
+    }
     config.extend(table(json!({ "apps": [app], "namespaces": histories })));
     old.import.differences = differences::of(&config.clone().into());
     old.import.config = config;

@@ -42,7 +42,10 @@ fn find(at: &AdminTarget, route: &Route, none: &str) -> Result<(), Failure> {
         } else {
             ""
         };
-        heading.to_owned() + &text::evidence(&found.connections, &found.events)
+        let restrictions = found.restrictions.map(text::restrictions);
+        restrictions.unwrap_or_default()
+            + heading
+            + &text::evidence(&found.connections, &found.events)
     })?;
     note_left_out(found.left_out);
     note_unanswered(&found.unanswered);

@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use admin_core::api::console::{Connection, Event, Subscription, Unanswered};
 use admin_core::api::inspect::rfc3339;
 use admin_core::errand::MissingPeer;
+use admin_core::revoking::Restrictions;
 use admin_core::words::length;
 use proto::time::UnixTime;
 use serde::Serialize;
@@ -32,6 +33,22 @@ fn optional(value: Option<impl ToString>) -> String {
 pub(super) fn time(unix_ms: u64) -> String {
     let second = rfc3339(UnixTime((unix_ms / 1_000).saturating_mul(1_000_000)));
     format!("{}.{:03}Z", second.trim_end_matches('Z'), unix_ms % 1_000)
+}
+
+/// What is in force for a user of a revocable app.
+pub(super) fn restrictions(restrictions: Restrictions) -> String {
+    let at = |secs: u64| rfc3339(UnixTime(secs.saturating_mul(1_000_000)));
+    let blocked = match restrictions.blocked_until {
+        Some(until) => format!("blocked until {}", at(until)),
+        None => "not blocked".into(),
+    };
+    match restrictions.issued_before {
+        Some(before) => format!(
+            "{blocked}; tokens issued before {} are revoked\n",
+            at(before)
+        ),
+        None => format!("{blocked}; no token is revoked\n"),
+    }
 }
 
 /// Connections, and then events with the last positions of their channels.

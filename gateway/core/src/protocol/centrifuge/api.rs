@@ -6,6 +6,8 @@ use std::collections::BTreeMap;
 use proto::app::{App, Bounds};
 use proto::channel::ChannelName;
 use proto::content::Content;
+use proto::standing::{self, RevokeRequest};
+use proto::time::UnixTime;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
@@ -36,6 +38,8 @@ pub enum Call {
     Subscribe(Message, Authorization<access::Publish>),
     /// One that unsubscribes them from it, at that position.
     Unsubscribe(Message, Authorization<access::Publish>),
+    /// Changes the standing of the user with this channel.
+    Revoke(Authorization<Manage>, StandingRequest),
     Presence(Authorization<ReadMembers>),
     PresenceStats(Authorization<ReadMembers>),
     History(Authorization<ReadHistory>, HistoryRequest),
@@ -43,6 +47,45 @@ pub enum Call {
     /// The occupied channels that match a pattern.
     Channels(String),
     Info,
+}
+
+/// What a method asks for about the standing of a user. Times are seconds since 1970.
+#[derive(Debug, Clone, Copy)]
+pub enum StandingRequest {
+    /// Revokes the tokens that were issued before this time. `None`: all that exist.
+    Invalidate(Option<u64>),
+    /// Blocks the user until this time.
+    Block(u64),
+    Unblock,
+}
+
+impl StandingRequest {
+    /// The change that it means now.
+    ///
+    /// # Errors
+    /// The app or the limits do not allow it.
+    pub fn check(self, app: &App, now: UnixTime) -> Result<standing::Revocation, Refusal> {
+        let (issued_before, block_s) = match self {
+            Self::Invalidate(issued_before) => (issued_before, None),
+            Self::Block(end) if end > now.secs() => (Some(0), Some(end - now.secs())),
+            Self::Block(_) => {
+                let most = standing::SECS_MAX;
+                let why = format_args!(
+                    "expire_at: a block needs an end in the next {most} s (30 days), in seconds since 1970"
+                );
+                return Err(error::BAD_REQUEST.because(why).into());
+            }
+            Self::Unblock => (Some(0), Some(0)),
+        };
+        let request = RevokeRequest {
+            issued_before,
+            block_s,
+        };
+        request.check(app, now).map_err(|why| match why {
+            standing::Error::NotRevocable => error::NOT_AVAILABLE.because(why).into(),
+            _ => error::BAD_REQUEST.because(why).into(),
+        })
+    }
 }
 
 /// A message for one channel.
@@ -229,6 +272,7 @@ pub fn call(method: &str, body: &str, caller: Caller<'_>) -> Result<Call, Invali
             })
         }
         "subscribe" | "unsubscribe" | "disconnect" | "refresh" => order(method, body, caller)?,
+        "invalidate_user_tokens" | "block_user" | "unblock_user" => revoke(method, body, caller)?,
         "presence" => Call::Presence(caller.require(&channel()?)?),
         "presence_stats" => Call::PresenceStats(caller.require(&channel()?)?),
         "history" => Call::History(caller.require(&channel()?)?, parse(body)?),
@@ -358,6 +402,35 @@ fn order(method: &str, body: &str, caller: Caller<'_>) -> Result<Call, Invalid> 
         }
     };
     Err(error::BAD_REQUEST.because(why).into())
+}
+
+fn revoke(method: &str, body: &str, caller: Caller<'_>) -> Result<Call, Invalid> {
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    struct Fields {
+        #[serde(deserialize_with = "nullable")]
+        user: String,
+        #[serde(deserialize_with = "nullable")]
+        channel: String,
+        #[serde(deserialize_with = "standing::seconds")]
+        issued_before: Option<u64>,
+        #[serde(deserialize_with = "standing::seconds")]
+        expire_at: Option<u64>,
+    }
+    let fields: Fields = parse(body)?;
+    let user = ChannelName::of_user(&fields.user)
+        .map_err(|why| error::BAD_REQUEST.because(format_args!("user: {why}")))?;
+    let request = match method {
+        _ if !fields.channel.is_empty() => {
+            let why = "channel: tokens are revoked for all channels of a user; omit it, and issue new tokens without this channel";
+            return Err(error::BAD_REQUEST.because(why).into());
+        }
+        "block_user" => StandingRequest::Block(fields.expire_at.unwrap_or_default()),
+        "unblock_user" => StandingRequest::Unblock,
+        // Clients that are made from Protobuf write a zero for a field that is not set.
+        _ => StandingRequest::Invalidate(fields.issued_before.filter(|at| *at > 0)),
+    };
+    Ok(Call::Revoke(caller.require(&user)?, request))
 }
 
 fn parse<'a, T: Deserialize<'a>>(body: &'a str) -> Result<T, Invalid> {

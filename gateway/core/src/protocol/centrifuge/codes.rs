@@ -99,7 +99,7 @@ pub const MEANINGS: &[(Code, &str)] = &[
     ),
     (
         error::TOKEN_EXPIRED,
-        "The token has expired, or is not valid yet. SDKs fetch another.",
+        "The token has expired, is revoked, or is not valid yet. SDKs fetch another.",
     ),
     (
         error::EXPIRED,
@@ -131,11 +131,11 @@ pub const MEANINGS: &[(Code, &str)] = &[
     ),
     (
         disconnect::SERVER_ERROR,
-        "The owner of a channel or a proxy did not answer while the client connected.",
+        "The owner of a channel or a proxy did not answer while the client connected, or the gateway cannot tell whether its user is revoked.",
     ),
     (
         disconnect::CONNECTION_EXPIRED,
-        "The token has expired, and the client has shown no new one.",
+        "The token is revoked, or has expired and the client has shown no new one.",
     ),
     (
         disconnect::SUBSCRIPTION_EXPIRED,
@@ -166,11 +166,11 @@ pub const MEANINGS: &[(Code, &str)] = &[
     ),
     (
         disconnect::FORCE_DISCONNECT,
-        "The backend has ended the connections of the user, or the app is disabled.",
+        "The backend has ended the connections of the user or has blocked it, or the app is disabled.",
     ),
     (
         disconnect::CONNECTION_LIMIT,
-        "The app has reached `connections_max`.",
+        "The app has reached `connections_max`, or the user `connections_per_user_max`.",
     ),
     (
         disconnect::CHANNEL_LIMIT,
@@ -240,15 +240,17 @@ pub fn of_close(reason: CloseReason) -> Code {
         | Reason::InvalidVersion
         | Reason::UnsupportedVersion => disconnect::BAD_REQUEST,
         Reason::UnknownApp => disconnect::NOT_AVAILABLE,
-        Reason::AppDisabled | Reason::Terminated => disconnect::FORCE_DISCONNECT,
-        Reason::OverQuota => disconnect::CONNECTION_LIMIT,
+        Reason::AppDisabled | Reason::Terminated | Reason::Blocked => disconnect::FORCE_DISCONNECT,
+        Reason::OverQuota | Reason::UserLimit => disconnect::CONNECTION_LIMIT,
         Reason::Unauthorized => disconnect::PERMISSION_DENIED,
         Reason::Unauthenticated => disconnect::STALE,
-        Reason::TokenExpired => disconnect::CONNECTION_EXPIRED,
+        Reason::TokenExpired | Reason::TokenRevoked => disconnect::CONNECTION_EXPIRED,
         Reason::OverCapacity => disconnect::SLOW,
         Reason::TooManyMessages | Reason::Full => disconnect::TOO_MANY_REQUESTS,
         Reason::Restarting | Reason::GoingAway => disconnect::SHUTDOWN,
-        Reason::Unacknowledged | Reason::KeysUnavailable => disconnect::SERVER_ERROR,
+        Reason::Unacknowledged | Reason::KeysUnavailable | Reason::StandingUnknown => {
+            disconnect::SERVER_ERROR
+        }
         Reason::OrdersMissed => disconnect::INSUFFICIENT_STATE,
         Reason::Rebalanced => disconnect::FORCE_RECONNECT,
         Reason::PongMissing => disconnect::NO_PONG,

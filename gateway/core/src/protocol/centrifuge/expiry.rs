@@ -18,7 +18,7 @@ use super::{Refusal, Terms};
 use crate::access;
 use crate::access::{Basis, Proof, Rule};
 use crate::protocol::{Action, Context, RequestId};
-use crate::token::{self, Purpose};
+use crate::token::Purpose;
 
 /// The longest `ttl`. The timers of JavaScript end at about 25 days; SDKs know that.
 const TTL_MAX: Duration = Duration::from_secs(365 * 24 * 3_600);
@@ -188,7 +188,7 @@ impl Centrifuge {
                 }
                 return Ok(());
             }
-            Err(Failure::Token(expired @ (token::Error::Expired(_) | token::Error::Early))) => {
+            Err(Failure::Token(expired)) if expired.needs_new_token() => {
                 return Err(Refusal::from(disconnect::CONNECTION_EXPIRED)
                     .caused_by(Cause::Token(expired.clone().into())));
             }
@@ -364,7 +364,7 @@ impl Centrifuge {
                 later => Ok((later, Terms::default())),
             },
             // SDKs get another token, and the subscription keeps its end.
-            Err(Failure::Token(expired @ (token::Error::Expired(_) | token::Error::Early))) => {
+            Err(Failure::Token(expired)) if expired.needs_new_token() => {
                 Err(Refusal::from(Error {
                     temporary: true,
                     ..error::TOKEN_EXPIRED.into()

@@ -17,14 +17,14 @@ use proto::time::UnixTime;
 use serde::Deserialize;
 
 use super::backend_json::{PROXY_ANSWER, normalize};
-use super::codes::error;
+use super::codes::{disconnect, error};
 use super::messages::{Disconnect, Error, HistoryRequest, Reply};
 use super::refusal::Cause;
 use super::{Form, Refusal, Terms};
 use crate::access;
 use crate::access::{Authorization, ReadHistory, ReadMembers, Subscribe};
 use crate::protocol::RequestId;
-use crate::token::{Grant, Purpose};
+use crate::token::{self, Grant, Purpose};
 use crate::work::{Kind, Work};
 
 /// By default, a connection may use the `requests_max` of a proxy divided by this.
@@ -151,7 +151,7 @@ pub enum Found {
 
 #[derive(Debug, Clone)]
 pub enum Failure {
-    Token(crate::token::Error),
+    Token(token::Error),
     /// A proxy has not answered, or not as it should.
     Backend,
     Refused(Refusal),
@@ -169,10 +169,11 @@ impl Failure {
         match self {
             Self::Token(error) => {
                 let refusal: Refusal = match error {
-                    crate::token::Error::Expired(_) | crate::token::Error::Early => {
-                        error::TOKEN_EXPIRED.into()
+                    _ if error.needs_new_token() => error::TOKEN_EXPIRED.into(),
+                    token::Error::Blocked(_) => disconnect::FORCE_DISCONNECT.into(),
+                    token::Error::KeysUnavailable | token::Error::StandingUnknown => {
+                        error::INTERNAL.into()
                     }
-                    crate::token::Error::KeysUnavailable => error::INTERNAL.into(),
                     _ => invalid.into(),
                 };
                 refusal.caused_by(Cause::Token(error.clone().into()))

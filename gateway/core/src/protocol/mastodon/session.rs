@@ -22,7 +22,7 @@ use crate::access::Authorization;
 use crate::broadcast::Broadcast;
 use crate::protocol::keepalive::Keepalive;
 use crate::protocol::{
-    Action, Activity, Close, CloseReason, Context, Farewell, Frame, Metric, Note, Notice, Opaque,
+    Action, Activity, Close, CloseReason, Context, Farewell, Frame, Metric, Notice, Opaque,
     Profile, RefusedRequest, Session, Subscription,
 };
 use crate::work::Work;
@@ -123,7 +123,10 @@ impl Session for MastodonSession {
     }
 
     fn open(&mut self, context: &mut Context<'_>) {
-        context.note(Note::User(self.viewer.account.to_string()));
+        context.act(Action::Authenticate {
+            user: self.viewer.user_channel(),
+            issued_at: None,
+        });
         self.heartbeat_at = context.now + HEARTBEAT;
         report(
             Report::Recheck(recheck::Input::Opened(self.viewer.id)),

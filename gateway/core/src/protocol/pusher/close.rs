@@ -1,14 +1,19 @@
 //! Pusher's close codes. They tell a client what to do next: 4000 to 4099, not to reconnect; 4100
 //! to 4199, to reconnect after a while; 4200 to 4299, to reconnect at once.
 
+use super::message::ServerMessage;
 use super::refusal::error;
 use crate::protocol::{Close, CloseReason, Farewell};
 
 /// An error with the code, and then the close frame.
 pub fn farewell(close: &Close) -> Farewell {
     let code = code(close.reason);
+    let mut last = error(Some(code), close.message.clone()).frame();
+    if close.reason == CloseReason::TokenRevoked {
+        last = [ServerMessage::TokenRevoked.frame(), last].concat().into();
+    }
     Farewell::WebSocket {
-        last: error(Some(code), close.message.clone()).frame(),
+        last,
         close: Some((code, close.message.clone())),
     }
 }
@@ -25,16 +30,22 @@ pub fn code(reason: CloseReason) -> u16 {
         CloseReason::UnknownPath => 4005,
         CloseReason::InvalidVersion => 4006,
         CloseReason::UnsupportedVersion => 4007,
-        CloseReason::Unauthorized | CloseReason::Terminated | CloseReason::Unauthenticated => 4009,
+        CloseReason::Unauthorized
+        | CloseReason::Terminated
+        | CloseReason::Blocked
+        | CloseReason::Unauthenticated => 4009,
         CloseReason::OverCapacity
         | CloseReason::TooManyMessages
         | CloseReason::Full
         | CloseReason::KeysUnavailable
+        | CloseReason::StandingUnknown
+        | CloseReason::UserLimit
         | CloseReason::Restarting => 4100,
         CloseReason::GoingAway
         | CloseReason::Unacknowledged
         | CloseReason::OrdersMissed
         | CloseReason::Rebalanced
+        | CloseReason::TokenRevoked
         | CloseReason::TokenExpired => 4200,
         CloseReason::PongMissing => 4201,
     }
@@ -46,6 +57,16 @@ pub fn meaning(reason: CloseReason) -> Option<&'static str> {
         CloseReason::InvalidText => return None,
         CloseReason::TokenExpired => {
             "A token of the connection has expired. Reconnect at once, with a new one."
+        }
+        CloseReason::TokenRevoked => {
+            "The app's backend has revoked a token of the connection. Reconnect at once, with a new one."
+        }
+        CloseReason::Blocked => "The app's backend has blocked this user. Do not reconnect.",
+        CloseReason::StandingUnknown => {
+            "The gateway cannot reach the node that knows whether this user is revoked or blocked. Reconnect after a while."
+        }
+        CloseReason::UserLimit => {
+            "The user has reached `connections_per_user_max`. Reconnect after a while."
         }
         CloseReason::KeysUnavailable => {
             "The keys of the token's issuer could not be fetched. Reconnect after a while."

@@ -283,6 +283,7 @@ pub(super) fn encode(frame: &ServerMessage) -> String {
             let data = SignedInData { user_data };
             json("pusher:signin_success", None, text(&data))
         }
+        ServerMessage::TokenRevoked => json("dunlin:token_revoked", None, text(&Empty {})),
         &ServerMessage::TokenExpiring { exp } => json(
             "dunlin:token_expiring",
             None,

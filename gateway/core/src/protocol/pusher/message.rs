@@ -132,6 +132,8 @@ pub(super) enum ServerMessage {
         /// The user data from the command, unchanged.
         user_data: Arc<str>,
     },
+    /// A token is revoked, so the client needs a new one.
+    TokenRevoked,
     /// A token expires soon.
     TokenExpiring {
         /// Its `exp`.

@@ -307,25 +307,27 @@ impl PusherSession {
     /// The shell has verified a token. pusher-js does not repeat a refused subscription, but it
     /// reconnects.
     fn verified(&mut self, verified: Option<&Verified>, context: &mut Context<'_>) {
-        match (verified, &mut self.tokens) {
-            (Some(Err(error @ token::Error::KeysUnavailable)), _) => {
-                let refused =
-                    RefusedRequest::new(Operation::SignIn, error.code().into(), error.to_string());
-                context.refuse(
-                    RefusedRequest {
-                        bad_credential: Some(error.reason()),
-                        ..refused
-                    },
-                    Bytes::new(),
-                );
-                let close = Close::new(CloseReason::KeysUnavailable, error.to_string());
-                context.act(Action::Close(close));
+        let (Some(verified), Some(tokens)) = (verified, &mut self.tokens) else {
+            return;
+        };
+        let (error, reason) = match verified {
+            Err(error @ token::Error::KeysUnavailable) => (error, CloseReason::KeysUnavailable),
+            Err(error @ token::Error::StandingUnknown) => (error, CloseReason::StandingUnknown),
+            Err(error @ token::Error::Blocked(_)) => (error, CloseReason::Blocked),
+            _ => {
+                if let Err(token::Error::Revoked(_)) = verified {
+                    context.send(ServerMessage::TokenRevoked.frame());
+                }
+                return tokens.verified(verified, self.sign_in.channel(), context.now);
             }
-            (Some(verified), Some(tokens)) => {
-                tokens.verified(verified, self.sign_in.channel(), context.now);
-            }
-            _ => {}
-        }
+        };
+        let refused = RefusedRequest {
+            bad_credential: Some(error.reason()),
+            user: error.user(),
+            ..RefusedRequest::new(Operation::SignIn, error.code().into(), error.to_string())
+        };
+        context.refuse(refused, Bytes::new());
+        context.act(Action::Close(Close::new(reason, error.to_string())));
     }
 
     fn sign_in(&mut self, user_data: String, auth: &str, context: &mut Context<'_>) {

@@ -29,9 +29,9 @@ pub struct Request {
     pub cursor: Vec<Option<Position>>,
     /// What it first receives of the channels without a position.
     pub rewind: Option<Rewind>,
-
-    /// The channel of its token's user. The stream receives from there only if it is among the channels.
-    pub user: Option<ChannelName>,
+    /// The channel of its token's user, and the token's `iat`. The stream receives from that channel
+    /// only if it is among the channels.
+    pub user: Option<(ChannelName, u64)>,
     /// Whether the data is the whole message, and not only its payload.
     pub envelope: bool,
     /// How long its token is valid.
@@ -54,7 +54,7 @@ struct EventStream {
     rewind: Option<Rewind>,
     /// Until the stream is open.
     authorizations: Vec<Authorization<Subscribe>>,
-    user: Option<ChannelName>,
+    user: Option<(ChannelName, u64)>,
 }
 
 /// The session of a new client.
@@ -79,7 +79,10 @@ pub fn session(request: Request) -> Box<dyn Session> {
     );
     Box::new(EventStream {
         pending: channels.len()
-            + usize::from(user.as_ref().is_some_and(|user| !channels.contains(user))),
+            + usize::from(
+                user.as_ref()
+                    .is_some_and(|(user, _)| !channels.contains(user)),
+            ),
         rewind,
         authorizations,
         user,
@@ -108,7 +111,11 @@ impl Session for EventStream {
         }
         let is_filtered = self.is_filtered();
         let encoding = if is_filtered { self.body } else { BLOCK };
-        if let Some(user) = self.user.take() {
+        if let Some((user, issued_at)) = self.user.take() {
+            context.act(Action::Authenticate {
+                user: user.clone(),
+                issued_at: Some(issued_at),
+            });
             context.act(Action::Identify(user));
         }
         let without_cursor = self.rewind.map_or(Recover::OptIn, Recover::Rewind);

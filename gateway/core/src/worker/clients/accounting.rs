@@ -24,13 +24,15 @@ impl<S: io::Write> Clients<S> {
         Some(open.account.get_or_insert_with(new))
     }
 
-    /// Whether the next command of a client has to wait for its session or its earlier work.
+    /// Whether the next command of a client has to wait for its session, its earlier work or its standing.
     pub(in crate::worker) fn must_wait(&self, index: ConnectionIndex) -> bool {
         self.get(index).is_some_and(|client| {
             client.open().is_some_and(|open| {
                 let is_full =
                     |account: &Account| account.is_full(self.now, client.output.outbox.owes());
-                open.session.is_waiting() || open.account.as_deref().is_some_and(is_full)
+                client.output.is_suspended
+                    || open.session.is_waiting()
+                    || open.account.as_deref().is_some_and(is_full)
             })
         })
     }

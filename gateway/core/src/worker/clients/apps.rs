@@ -29,6 +29,7 @@ impl<S: io::Write> Clients<S> {
                 if begins_to_count {
                     self.queue(index, Task::Recount(Arc::clone(app)));
                 }
+                self.review_user(index);
             }
             Err(close) => self.close(index, &close),
         }

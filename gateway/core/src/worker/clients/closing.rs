@@ -203,11 +203,17 @@ impl<S: io::Write> Clients<S> {
             );
         }
         let was_accepted = self.observer.is_accepted(index);
-        let (Some(ending), Some(client)) =
-            (self.observe_end(index, label, message), self.get_mut(index))
-        else {
+        if let Some(client) = self.get(index).filter(|it| it.output.is_suspended) {
+            self.observer.dropping = client.output.outbox.publications() as u64;
+        }
+        let ending = self.observe_end(index, label, message);
+        self.observer.dropping = 0;
+        let (Some(ending), Some(client)) = (ending, self.get_mut(index)) else {
             return false;
         };
+        if std::mem::take(&mut client.output.is_suspended) {
+            client.output.outbox.drop_unsent();
+        }
         let (transport, is_plain) = (client.transport(), client.is_plain);
         let Stage::Open(OpenClient {
             connection,
@@ -221,6 +227,7 @@ impl<S: io::Write> Clients<S> {
         if let Some(account) = account {
             self.close_account(index, *account);
         }
+        self.end_user(index, connection.app());
         let (reports, has_panicked) = session.end();
         self.effects.extend(reports.into_iter().map(Effect::Report));
         if has_panicked || label == PANIC {

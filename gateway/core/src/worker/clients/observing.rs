@@ -217,7 +217,7 @@ impl<S: io::Write> Clients<S> {
             Action::Join(_, user) | Action::Enter(_, user) => {
                 self.identify(index, Arc::clone(&user.id))
             }
-            Action::Identify(channel) => {
+            Action::Identify(channel) | Action::Authenticate { user: channel, .. } => {
                 self.identify(index, channel.user().unwrap_or_default().into())
             }
             _ => {}
@@ -226,7 +226,6 @@ impl<S: io::Write> Clients<S> {
 
     pub(super) fn observe_note(&mut self, index: ConnectionIndex, note: Note) {
         match note {
-            Note::User(user) => self.identify(index, user.into()),
             Note::Library(name) => self.observer.set_library(index, &name),
             Note::Malformed(message) => self.observe(
                 index,

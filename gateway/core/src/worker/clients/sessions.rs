@@ -121,6 +121,18 @@ impl<S: io::Write> Clients<S> {
     /// What a session asks for after its close is ignored.
     fn perform(&mut self, index: ConnectionIndex, action: Action) {
         self.observe_action(index, &action);
+        if let Action::Authenticate {
+            issued_at: Some(issued_at),
+            ..
+        } = action
+        {
+            self.show_token(index, issued_at);
+        }
+        if let Some(user) = action.user() {
+            self.set_user(index, user);
+        } else if let Action::Join(_, member) = &action {
+            self.set_member(index, &member.id);
+        }
         let Some(connection) = self.connection(index) else {
             return;
         };
@@ -132,6 +144,7 @@ impl<S: io::Write> Clients<S> {
                 self.queue(index, Task::Enter(authorization.channel().clone(), user))
             }
             Action::Identify(channel) => self.queue(index, Task::Identify(channel)),
+            Action::Authenticate { .. } => {}
             Action::Receive(bytes) => self.hold(index, HeldInput::Plain(Message::Binary(bytes), 0)),
             Action::Unsubscribe(channel) => self.queue(index, Task::Unsubscribe(channel)),
             Action::Watch {

@@ -17,7 +17,7 @@ impl Bench {
             channels: vec![allowed("room")],
             cursor: vec![None],
             rewind: None,
-            user: Some(of_user(user).channel),
+            user: Some((of_user(user).channel, 0)),
             envelope: false,
             valid_for: None,
         };

@@ -25,6 +25,7 @@ use crate::body::read_body;
 use crate::context::Context;
 use crate::core::access::{Authorization, Caller, Principal, ReadHistory};
 use crate::core::history;
+use crate::core::token::Grant;
 use crate::core::work::Party;
 use crate::cors;
 use crate::problem::Problem;
@@ -72,20 +73,21 @@ async fn read(context: &Context, id: &str, name: &str, head: &Parts) -> Result<B
     if head.method != Method::GET {
         return Err(Problem::method_not_allowed("GET, OPTIONS"));
     }
-    let (authorization, party) = match bearer(&head.headers) {
-        Some(token) => (
-            authorize(context, id, name, head, token).await?,
-            Party::Clients,
-        ),
+    let (authorization, client) = match bearer(&head.headers) {
+        Some(token) => {
+            let (authorization, client) = authorize(context, id, name, head, token).await?;
+            (authorization, Some(client))
+        }
         None => {
             let meant = format!("/apps/{id}/channels/{name}/history");
             let (app, signed) = authenticate(context, id, head, Some(&meant))?;
             (
                 of_backend(context, &app, &name_in(signed.alphabet, name)?)?,
-                Party::Backend,
+                None,
             )
         }
     };
+    let party = client.as_ref().map_or(Party::Backend, |_| Party::Clients);
     let (from, limit) = history::parse_query(head.uri.query().unwrap_or_default())
         .map_err(|message| Problem::new(ErrorCode::BadRequest, message))?;
     let mut room = AnswerRoom::new(&context.answers, &authorization.key().app, party);
@@ -95,19 +97,22 @@ async fn read(context: &Context, id: &str, name: &str, head: &Parts) -> Result<B
         .read(&authorization, from, limit)
         .await
         .map_err(Problem::of_owner)?;
+    if let Some((app, grant)) = &client {
+        context.confirm_token(app, grant).await?;
+    }
     room.add(page.iter().map(|(_, message)| message.bytes()).sum())
         .await?;
     Ok(room.encode(move || page::encode(&page)).await)
 }
 
-/// The right of a client with this token.
+/// The right of a client with this token, and its app and grant.
 async fn authorize(
     context: &Context,
     id: &str,
     name: &str,
     head: &Parts,
     token: &str,
-) -> Result<Authorization<ReadHistory>, Problem> {
+) -> Result<(Authorization<ReadHistory>, (Arc<App>, Grant)), Problem> {
     let checked = context.admission.check_rate(context.counted_address(head));
     checked.map_err(|refusal| context.too_often(refusal, "too many requests from this address"))?;
     let app: Arc<App> = context.apps().by_id(id).cloned().ok_or_else(unknown_app)?;
@@ -121,9 +126,10 @@ async fn authorize(
         },
         channel_name(name)?,
     );
-    caller
+    let authorization = caller
         .require(&channel)
-        .map_err(|rule| Problem::of_rule(&channel, rule))
+        .map_err(|rule| Problem::of_rule(&channel, rule))?;
+    Ok((authorization, (app, grant)))
 }
 
 async fn clear_history(

@@ -226,8 +226,9 @@ async fn publish_all(
         context.bodies.reservation(&app.id, party),
     )
     .await?;
-    if let Credential::Signature(signed) = &head.credential {
-        check_body(context, signed, &body)?;
+    match &head.credential {
+        Credential::Signature(signed) => check_body(context, signed, &body)?,
+        Credential::Token(grant) => context.confirm_token(app, grant).await?,
     }
     let published = publish_events(context, app, &head, body.text()).await;
     published.map_err(|problem| problem.of_publish(body.text()))

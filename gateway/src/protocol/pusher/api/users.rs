@@ -1,4 +1,6 @@
-//! What backends do with users that have signed in.
+//! What backends do with users: they end their connections, revoke their tokens, or block them.
+
+use std::sync::Arc;
 
 use axum::Router;
 use axum::body::Body;
@@ -7,15 +9,18 @@ use axum::http::Method;
 use axum::http::request::Parts;
 use axum::response::{Json, Response};
 use axum::routing::any;
-use proto::channel::ChannelName;
+use proto::app::App;
+use proto::channel::{ChannelKey, ChannelName};
 use proto::error::ErrorCode;
+use proto::standing::{self, RevokeRequest};
+use proto::time::UnixTime;
 use serde_json::json;
 
 use super::BODY_OVERHEAD;
 use super::access::{
     authenticate, check_body, {conclude, of_backend},
 };
-use crate::body::read_body;
+use crate::body::{RequestBody, read_body};
 use crate::context::Context;
 use crate::core::access::Manage;
 use crate::core::work::Party;
@@ -29,6 +34,7 @@ pub(super) fn routes() -> Router<Context> {
             any(terminate),
         )
         .route("/users/{user}/terminate_connections", any(terminate))
+        .route("/apps/{id}/users/{user}/revoke", any(revoke))
 }
 
 /// Python's SDK omits the id of the app. Its `auth_key` names the app then.
@@ -70,13 +76,46 @@ async fn end_all(
     head: &Parts,
     body: &mut Body,
 ) -> Result<(), Problem> {
+    let path = format!("{prefix}/users/{user}/terminate_connections");
+    let (_, user, _) = authorize(context, [id, user, &path], head, body).await?;
+    context.mesh.disconnect(user).await.map_err(|code| {
+        let message = "connections of the user may still be open; repeat the request";
+        Problem::new(code, message)
+    })
+}
+
+async fn revoke(
+    State(context): State<Context>,
+    Path((id, user)): Path<(String, String)>,
+    request: Request,
+) -> Response {
+    let (head, mut body) = request.into_parts();
+    let revoked = async {
+        let path = format!("/apps/{id}/users/{user}/revoke");
+        let (app, user, body) = authorize(&context, [&id, &user, &path], &head, &mut body).await?;
+        let bad = |why: String| Problem::new(ErrorCode::BadRequest, why);
+        let request = RevokeRequest::parse(body.text()).map_err(bad)?;
+        let change = request.check(&app, UnixTime::now());
+        let change = change.map_err(|why| bad(why.to_string()))?;
+        let revoked = context.mesh.revoke(user, change).await;
+        revoked.map_err(|code| Problem::new(code, standing::failure(code)))
+    };
+    let revoked = revoked.await.map(|_| Json(json!({})));
+    conclude(&context, &id, &head, &body, revoked)
+}
+
+/// Checks a signed request about a user, and returns the user's channel. SDKs sign the path without
+/// percent-encoding, but send it encoded. Both signatures are valid and mean the same user.
+async fn authorize(
+    context: &Context,
+    [id, user, plain_path]: [&str; 3],
+    head: &Parts,
+    body: &mut Body,
+) -> Result<(Arc<App>, ChannelKey, RequestBody), Problem> {
     if head.method != Method::POST {
         return Err(Problem::method_not_allowed("POST"));
     }
-    // SDKs sign the path without percent-encoding, but send it encoded. Both signatures are valid
-    // and mean the same user.
-    let meant = format!("{prefix}/users/{user}/terminate_connections");
-    let (app, signed) = authenticate(context, id, head, Some(&meant))?;
+    let (app, signed) = authenticate(context, id, head, Some(plain_path))?;
     let reservation = context.bodies.reservation(&app.id, Party::Backend);
     let body = read_body(
         &head.headers,
@@ -88,12 +127,6 @@ async fn end_all(
     check_body(context, &signed, &body)?;
     let channel = ChannelName::of_user(user)
         .map_err(|invalid| Problem::new(ErrorCode::BadRequest, invalid.to_string()))?;
-    let authorization = of_backend::<Manage>(context, &app, &channel)?;
-    match context.mesh.disconnect(authorization.key().clone()).await {
-        Ok(()) => Ok(()),
-        Err(code) => {
-            let message = "connections of the user may still be open; repeat the request";
-            Err(Problem::new(code, message))
-        }
-    }
+    let key = of_backend::<Manage>(context, &app, &channel)?.key().clone();
+    Ok((app, key, body))
 }

@@ -18,7 +18,8 @@ impl Case {
     pub(super) fn remarks(&self, finding: &Finding) -> (Vec<String>, Vec<Event>) {
         let publishes = self.refused_publishes(finding);
         let strangers = self.refused_strangers(finding);
-        let mut notes = Vec::new();
+        let restrictions = self.replies().filter_map(|it| it.restrictions).max();
+        let mut notes = restrictions.unwrap_or_default().sentences(self.now / 1_000);
         let named_first = |event: &&&Event| (event.channel.is_none(), Reverse(event.at));
         if let Some(event) = publishes.iter().min_by_key(named_first) {
             let to = match event.channel {

@@ -124,9 +124,9 @@ pub(super) const OF_SERVER: &[Explanation] = &[
         "pass the header to a connect proxy, which names the user",
     ),
     (
-        "client.user_connection_limit client.subscribe_to_user_personal_channel.single_connection",
+        "client.subscribe_to_user_personal_channel.single_connection",
         NOT_SUPPORTED,
-        "the connections of a user are not limited; the API method disconnect closes them",
+        "a new connection does not end the user's other ones; the API method disconnect closes them",
     ),
     (
         "grpc_api.enabled uni_grpc.enabled webtransport.enabled http_server.http3.enabled 5:sockjs",

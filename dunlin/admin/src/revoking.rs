@@ -1,0 +1,91 @@
+//! `/admin/users/revoke`: revokes the tokens of a user, or blocks it. Only gateways can send commands
+//! to owners, so the request becomes an errand for one of them.
+
+use admin_core::errand::{Errand, Reply};
+use admin_core::revoking::{Restrictions, UserChange};
+use apps_core::edit::{Refusal, Settings};
+use axum::Router;
+use axum::response::{IntoResponse, Json, Response};
+use axum::routing::post;
+use proto::channel::{ChannelKey, ChannelName};
+use proto::id::AppId;
+use proto::standing::{self, Revocation};
+use proto::time::UnixTime;
+use serde_json::json;
+
+use super::actions::ChangeRequest;
+use super::errands::{GatewayHandles, ask, gateway_of};
+use super::parameters::Parameters;
+use super::{Admin, ErrorResponse, NOT_A_NODE, Role};
+
+pub(super) fn routes() -> Router<Admin> {
+    Router::new().route("/admin/users/revoke", post(revoke))
+}
+
+async fn revoke(mut request: ChangeRequest) -> Result<Response, ErrorResponse> {
+    let step = request.take_step()?;
+    // A gateway cannot record an event for the cluster.
+    if request.admin.role == Role::Gateway {
+        return Err((404, NOT_A_NODE.into()).into());
+    }
+    let change = parse(std::mem::take(&mut request.body))?;
+    let (admin, app, verb) = (&request.admin, change.user.app.clone(), change.verb());
+    let gateway = gateway_of(admin, &app).await?;
+    ask(admin, &gateway, Errand::CheckRevocation(change.clone())).await?;
+    if let Some(response) = step.respond(&change.plan()) {
+        return Ok(response);
+    }
+    let done = ask(admin, &gateway, Errand::Revoke(change)).await;
+    // The event does not name the user, because every viewer reads it.
+    let doubt = done.as_ref().map_or(", without a confirmation", |_| "");
+    request.record(format!("{verb} a user of {app}{doubt}"));
+    Ok(Json(done?).into_response())
+}
+
+fn parse(mut body: Settings) -> Result<UserChange, Refusal> {
+    let times = ["issued_before", "block_s"].map(|key| body.remove_entry(key));
+    let times: Settings = times.into_iter().flatten().collect();
+    let given = Parameters::of_body(&body, &["app", "user", "issued_before", "block_s"])?;
+    let user = ChannelName::of_user(&given.required::<String>("user")?);
+    Ok(UserChange {
+        user: ChannelKey {
+            app: given.required("app")?,
+            channel: user.map_err(|error| (400, format!("user: {error}")))?,
+        },
+        request: serde_json::from_value(times.into())
+            .map_err(|error| (400, format!("issued_before or block_s: {error}")))?,
+    })
+}
+
+/// What a change means at a gateway.
+pub(super) fn check(gateway: &GatewayHandles, change: &UserChange) -> Result<Revocation, Refusal> {
+    let app = gateway.app(&change.user.app);
+    let checked = app.map_or(Err(standing::Error::NotRevocable), |app| {
+        change.request.check(&app, UnixTime::now())
+    });
+    checked.map_err(|why| (400, why.to_string()))
+}
+
+/// Performs a change at a gateway.
+pub(super) async fn perform(gateway: &GatewayHandles, change: UserChange) -> Reply {
+    let revocation = check(gateway, &change)?;
+    match gateway.inspector.revoke(change.user, revocation).await {
+        Ok(standing) => Ok(json!(Restrictions::of(standing, UnixTime::now()))),
+        Err(code) => {
+            let why = format!("{} ({code})", standing::failure(code));
+            Err((code.http_status(), why))
+        }
+    }
+}
+
+/// The restrictions of a user in the copy of a gateway. `None`: its app is not revocable.
+pub(super) fn restrictions(
+    gateway: &GatewayHandles,
+    app: &AppId,
+    user: &str,
+) -> Option<Restrictions> {
+    let app = gateway.app(app).filter(|app| app.revocable_for.is_some())?;
+    let user = app.channel(ChannelName::of_user(user).ok()?);
+    let standing = gateway.inspector.standing(&user).unwrap_or_default();
+    Some(Restrictions::of(standing, UnixTime::now()))
+}

@@ -1,0 +1,38 @@
+//! `dunlin revoke`: revokes the tokens of a user, and blocks or unblocks it.
+
+use admin_core::revoking::Restrictions;
+use clap::Args;
+use dunlin_config::exit::Failure;
+use dunlin_config::values;
+use proto::standing::SECS_MAX;
+use serde_json::json;
+
+use super::{AdminTarget, AppChoice, show, text};
+
+#[derive(Debug, Args)]
+pub struct Options {
+    /// Id of the user, as in its tokens.
+    user: String,
+    /// Also refuse the user's new tokens and sign-ins for this time, such as 10m or 24h. At most 30 days.
+    #[arg(long, value_name = "TIME", value_parser = values::within(values::seconds::<u64>, 1..=SECS_MAX))]
+    block: Option<u64>,
+    /// End a block, and revoke nothing. Tokens that are revoked stay so.
+    #[arg(long, conflicts_with = "block")]
+    unblock: bool,
+    #[command(flatten)]
+    app: AppChoice,
+    #[command(flatten)]
+    at: AdminTarget,
+}
+
+pub fn run(options: &Options) -> Result<(), Failure> {
+    let Options { user, app, at, .. } = options;
+    let (issued_before, block_s) = match options.unblock {
+        true => (Some(0), Some(0)),
+        false => (None, options.block),
+    };
+    let body = json!({ "app": app.id(at), "user": user, "issued_before": issued_before, "block_s": block_s });
+    let done: Restrictions =
+        at.parse_answer(&at.submit("/admin/users/revoke", &body)?.to_string())?;
+    show(at, &done, |done| text::restrictions(*done))
+}

@@ -1,0 +1,160 @@
+//! The standings at an owner, and the leases on them.
+
+use proto::channel::ChannelName;
+use proto::message::{Command, CommandKind, CopyStandings, KnownStandings, StandingChanges};
+use proto::payload::PayloadLimit;
+use proto::standing::Revocation;
+
+use super::*;
+
+/// By then a new owner has waited for the leases of earlier ones.
+const LATER: u64 = 10_000;
+
+fn user(app: &str, number: u64) -> ChannelKey {
+    ChannelKey {
+        app: app.parse().unwrap(),
+        channel: ChannelName::of_user(&number.to_string()).unwrap(),
+    }
+}
+
+/// A shard that is served since the time 0.
+fn served() -> Shard {
+    let mut shard = shard();
+    shard.gateways.census.began = Some(Timestamp(0));
+    shard
+}
+
+fn other() -> GatewayRef {
+    GatewayRef {
+        id: "other".parse().unwrap(),
+        ..gateway(1)
+    }
+}
+
+/// Revokes the tokens of 100 s. Returns whether that is accepted.
+fn revoke(shard: &mut Shard, at: u64, sequence: u64, key: ChannelKey) -> bool {
+    let change = Revocation {
+        issued_before: 1,
+        tokens_end: 100,
+        blocked_until: None,
+    };
+    let command = Request::Command(Command {
+        place: SequenceNumber {
+            low_mark: sequence,
+            ..place(sequence)
+        },
+        key,
+        kind: CommandKind::Revoke(change),
+        accepted_at: UnixTime(0),
+    });
+    match ask(shard, at, gateway(1), command).pop() {
+        Some(Decision::Acknowledge { reply, .. } | Decision::Reply { reply, .. }) => match reply {
+            Reply::Published { result: Ok(_), .. } => true,
+            Reply::Published {
+                result: Err(Refusal::StandingsFull),
+                ..
+            } => false,
+            other => panic!("{other:?}"),
+        },
+        other => panic!("{other:?}"),
+    }
+}
+
+fn copy(revision: u64, applied: u64) -> Request {
+    Request::Standings(CopyStandings {
+        shard: SHARD,
+        fence: FENCE,
+        known: KnownStandings::Revision(revision),
+        applied,
+        asked_at: 0,
+    })
+}
+
+fn changes(shard: &mut Shard, at: u64, revision: u64) -> StandingChanges {
+    match only_reply(ask(shard, at, other(), copy(revision, 0))) {
+        Reply::Standings(changes) => changes,
+        other => panic!("{other:?}"),
+    }
+}
+
+fn answers(shard: &mut Shard, at: u64, from: GatewayRef, request: Request) -> bool {
+    let is_answer = |decision: &Decision| {
+        matches!(
+            decision,
+            Decision::Reply {
+                reply: Reply::Queried { .. },
+                ..
+            }
+        )
+    };
+    ask(shard, at, from, request).iter().any(is_answer)
+}
+
+fn is_answered(shard: &mut Shard, at: u64) -> bool {
+    let query = Request::Query(Query {
+        id: 1,
+        shard: SHARD,
+        fence: FENCE,
+        what: QueryKind::Standing {
+            key: user("app", 1),
+        },
+    });
+    answers(shard, at, gateway(1), query)
+}
+
+#[test]
+fn the_answer_waits_until_each_lease_is_confirmed_or_has_ended() {
+    for is_confirmed in [true, false] {
+        let mut shard = served();
+        changes(&mut shard, LATER, 0);
+        revoke(&mut shard, LATER, 1, user("app", 1));
+        assert!(!is_answered(&mut shard, LATER));
+        assert!(!answers(&mut shard, LATER, other(), copy(1, 0)));
+        match is_confirmed {
+            true => assert!(answers(&mut shard, LATER, other(), copy(1, 1))),
+            false => assert_eq!(
+                [3_050, 3_100].map(|ms| is_answered(&mut shard, LATER + ms)),
+                [false, true]
+            ),
+        }
+    }
+}
+
+#[test]
+fn a_new_owner_waits_for_the_leases_that_it_does_not_know() {
+    let mut shard = served();
+    revoke(&mut shard, 0, 1, user("app", 1));
+    assert_eq!(
+        [3_050, 3_100].map(|ms| is_answered(&mut shard, ms)),
+        [false, true]
+    );
+}
+
+#[test]
+fn an_app_leaves_room_for_others_and_nothing_is_dropped_early() {
+    let mut shard = served();
+    let accepted = (1..=300).filter(|number| revoke(&mut shard, 0, *number, user("app", *number)));
+    assert_eq!(accepted.count(), 256);
+    assert!(revoke(&mut shard, 0, 301, user("app", 1)));
+    assert!(revoke(&mut shard, 0, 302, user("other", 1)));
+    for (secs, count) in [(161, 257), (162, 0)] {
+        shard.standings.expire(Timestamp(secs * 1_000));
+        assert_eq!(changes(&mut shard, secs * 1_000, 0).users.len(), count);
+    }
+    assert_eq!(shard.standings.usage().total(), 0);
+}
+
+#[test]
+fn a_copy_that_is_too_large_for_the_bus_comes_in_pages() {
+    let mut shard = served();
+    shard.capacity.payload_limit = PayloadLimit::new(16 * 1_024);
+    for sequence in 1..=150 {
+        revoke(&mut shard, 0, sequence, user("app", sequence % 100));
+    }
+    let pages = std::iter::successors(Some(changes(&mut shard, 0, 0)), |page| {
+        page.has_more.then(|| changes(&mut shard, 0, page.revision))
+    });
+    let counts = Vec::from_iter(pages.take(100).map(|page| page.users.len()));
+    assert!(counts.len() > 2, "{counts:?}");
+    assert_eq!(counts.iter().sum::<usize>(), 100);
+}
