@@ -8,6 +8,7 @@ mod mastodon;
 mod pusher;
 mod socket;
 mod tokens;
+pub mod visitor;
 
 use gateway_core::history::Rewind;
 use gateway_core::hub::ConnectionIndex;

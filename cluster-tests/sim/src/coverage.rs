@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use crate::instance::Timeline;
 use crate::invariants::nothing_after_expiry::DELAY_MAX;
 use crate::rules::Ack;
-use crate::trace::{Answer, Fact, HistoryFact, MastodonFact, Protocol, SessionFact, Trace};
+use crate::trace::{
+    Answer, Fact, HistoryFact, MastodonFact, Protocol, RevocationFact, SessionFact, Trace,
+};
 use node_core::cluster::Command;
 use node_core::cluster::leadership::Decision;
 use proto::error::ErrorCode;
@@ -62,6 +64,12 @@ pub enum Case {
     CentrifugeResubscription,
     CentrifugePong,
     CentrifugeLeave,
+    /// A client of the app that revokes tokens has received a message.
+    RevocableDelivery,
+    /// A request of such a client was performed.
+    RevocableRequest,
+    RevocationAnswered,
+    RevocationFailed,
     GapExpired,
     GapNewEpoch,
     GapAhead,
@@ -183,6 +191,8 @@ pub enum Case {
     ExcusedExpiredBranch,
     /// A cleared message has returned, because a log has lost its end.
     ExcusedLostClearing,
+    /// A revoked token was accepted, because its shard had lost its state.
+    ExcusedLostStanding,
     /// A present user has left, because the nodes did not hear that user's gateways.
     ExcusedSilentGateway,
     /// Webhooks were lost with the state of their shard.
@@ -216,6 +226,16 @@ impl Case {
             Command::Apps(_) => Self::Apps,
             Command::Disk { .. } => Self::Disk,
             Command::Machine { .. } => Self::Machine,
+        }
+    }
+
+    fn of_revocation(fact: RevocationFact) -> Option<Self> {
+        match fact {
+            RevocationFact::Received(..) => Some(Self::RevocableDelivery),
+            RevocationFact::Performed(_) => Some(Self::RevocableRequest),
+            RevocationFact::Answered(_, None) => Some(Self::RevocationAnswered),
+            RevocationFact::Answered(..) => Some(Self::RevocationFailed),
+            _ => None,
         }
     }
 
@@ -282,6 +302,9 @@ impl Coverage {
                     count(Case::RepeatedAfterLoss);
                 }
                 Fact::Reached(case) => count(case),
+                Fact::Revocation(fact) => {
+                    Case::of_revocation(fact).into_iter().for_each(&mut count)
+                }
                 Fact::Unsubscribed { channel, .. } if trace.rules.of(channel).counts_members => {
                     count(Case::CountedMemberLeft)
                 }

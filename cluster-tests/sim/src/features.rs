@@ -40,6 +40,8 @@ pub enum Feature {
     ShortDiskWait,
     /// A call of a core visits two channels, a window has four joins, and a message of the bus 16 KiB.
     SmallLimits,
+    /// The backend of a second app revokes tokens and blocks users.
+    Revocation,
 }
 
 /// A set of features.

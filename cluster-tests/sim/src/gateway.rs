@@ -5,6 +5,7 @@ mod database;
 mod filter;
 mod queries;
 mod recorder;
+mod revoking;
 mod serving;
 mod vitals;
 
@@ -37,6 +38,7 @@ use super::trace::{Answer, Connection, Fact, Order, Trace};
 use super::worker::Worker;
 use super::workload::Place;
 pub use queries::Query;
+pub use revoking::RevocableInput;
 use serving::Serving;
 
 /// Workers of each gateway.
@@ -115,6 +117,8 @@ pub enum ClientInput {
     Read(Read),
     /// A backend clears a history.
     Clear(ChannelKey),
+    /// The backend or a client of the app that revokes tokens acts.
+    Revocable(RevocableInput),
 }
 
 /// What a client does with its connection.
@@ -290,9 +294,15 @@ impl Gateway {
         out.ended.extend(worker.take_ended(trace));
         serving.queries.planned.append(&mut worker.queries);
         while let Stage::Serving(serving) = &mut self.stage {
-            let Some(mut input) = serving.workers[at].next_for_edge() else {
+            let news = serving.workers[at].next_for_edge();
+            let Some(mut input) = news.or_else(|| serving.take_order(at, trace)) else {
                 break;
             };
+            if self.mistake == Some(Mistake::AppliedNotReported)
+                && matches!(input, Input::StandingsApplied { .. })
+            {
+                continue;
+            }
             if self.mistake == Some(Mistake::WindowUnattached) {
                 input = serving.windows.answer(input, &mut serving.workers[at]);
             }
@@ -403,6 +413,7 @@ impl Gateway {
         };
         let mut edge = Edge::new(me.clone(), &map, namespaces)
             .with_format(format)
+            .with_workers(WORKERS)
             .with_own_namespaces((*self.setup.namespaces).clone());
         if self.setup.features.has(Feature::SmallLimits) {
             edge = edge.with_slices(self.setup.features.quota(), 4);
@@ -448,6 +459,7 @@ impl Gateway {
             serving.edge.handle(now, Input::Continue, &mut effects);
         }
         serving.pass_rules(out);
+        serving.pass_standings(out);
         if self.mistake == Some(Mistake::LinkOrder) {
             let decided = effects.split_off(by_edge);
             let is_delivery = |effect: &Effect| {
@@ -489,7 +501,7 @@ impl Gateway {
                         requests.entry(node).or_default().push(request);
                     }
                 }
-                Effect::PublishReply(answer) => serving.published(answer, out),
+                Effect::PublishReply(answer) => serving.published(now, answer, out),
                 Effect::QueryReply { ticket, result } => serving.queried(now, ticket, result, out),
                 Effect::Beat(beat) => out.send(
                     Address::GatewayBeats,

@@ -29,6 +29,7 @@ pub mod one_leave_per_lost_member;
 pub mod one_owner;
 pub mod pages_are_the_sequence;
 pub mod retained_is_latest;
+pub mod revocation;
 mod rooms;
 pub mod rosters_converge;
 pub mod same_order_everywhere;
@@ -99,6 +100,11 @@ pub const ALL: &[(&str, Check)] = &[
     ("cleared_stays_cleared", cleared_stays_cleared::check),
     ("no_history_for_clients", no_history_for_clients::check),
     ("nothing_after_expiry", nothing_after_expiry::check),
+    (
+        "nothing_after_revocation",
+        revocation::nothing_after_revocation,
+    ),
+    ("revocation_is_answered", revocation::revocation_is_answered),
     ("connections_converge", connections_converge::check),
     ("events_in_order", mastodon::events_in_order),
     ("no_event_twice", mastodon::no_event_twice),

@@ -3,8 +3,8 @@
 //! Each one changes the inputs or effects of a core, or a message on its way. The product
 //! has no switch for any of them.
 
-mod clearing;
 pub(crate) mod leading;
+mod losing;
 mod owning;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -202,6 +202,27 @@ pub enum Mistake {
     LossHidden,
     /// The console knows nothing of subscriptions that have ended.
     ClosesNotRecorded,
+    /// A revocation is answered when it is replicated, without waiting for the gateways.
+    RevokedAtOnce,
+    /// A standby receives no standings.
+    StandingsNotReplicated,
+    /// The logs on disk have no standings.
+    StandingsNotWritten,
+    /// Workers do not report that they have applied the standings.
+    AppliedNotReported,
+}
+
+impl Mistake {
+    /// Whether only a world with revocations can reveal it.
+    pub fn concerns_standings(self) -> bool {
+        matches!(
+            self,
+            Self::RevokedAtOnce
+                | Self::StandingsNotReplicated
+                | Self::StandingsNotWritten
+                | Self::AppliedNotReported
+        )
+    }
 }
 
 /// A mistake in one incarnation of a node.
@@ -392,7 +413,7 @@ impl NodeMistake {
             self.note_mentioned(batch);
         }
         for part in &mut batch.parts {
-            self.lose_clears(Mistake::ClearNotReplicated, &mut part.records);
+            self.lose_replicated(&mut part.records);
         }
         if self.is(Mistake::TagsNotReplicated) {
             remove_tags(batch);

@@ -619,8 +619,7 @@ impl Node {
                         Effect::Worker(ToWorker::Write(mut entry, receipt)) => {
                             let log = self.log.as_mut().expect("only a node with a log writes");
                             inheriting::note_records(&entry.records, trace);
-                            self.mistake
-                                .lose_clears(Mistake::ClearNotWritten, &mut entry.records);
+                            self.mistake.lose_written(&mut entry.records);
                             log.next.entries.push(entry);
                             log.next.receipts.push(receipt);
                         }

@@ -6,6 +6,7 @@ mod fact;
 mod history;
 mod lineage;
 mod mastodon;
+mod revocation;
 mod session;
 
 use std::cell::RefCell;
@@ -27,6 +28,7 @@ use super::workload::CHANNELS;
 pub use fact::{Asked, Claim, Fact, MemorySample, Missed};
 pub use history::{HistoryFact, Page};
 pub use mastodon::MastodonFact;
+pub use revocation::{Call, Change, Credential, RevocationFact, Secret};
 pub use session::SessionFact;
 
 /// A process of the world.

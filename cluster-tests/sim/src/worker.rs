@@ -1,6 +1,7 @@
 //! A worker of a gateway: the real one, with clients in memory.
 
 mod verifying;
+mod visiting;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -9,7 +10,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use gateway_core::access::{Caller, Principal, Proof};
 use gateway_core::connection::Limits;
-use gateway_core::edge;
 use gateway_core::protocol::centrifuge::{self, Form, questions};
 use gateway_core::protocol::mastodon::request::Parameters;
 use gateway_core::protocol::mastodon::session::{self, Change};
@@ -18,6 +18,7 @@ use gateway_core::protocol::mastodon::{self, Report};
 use gateway_core::protocol::{Opaque, pusher, sse};
 use gateway_core::worker::{self, Effect, Input, Lookup, NewClient, Opening, Selection};
 use gateway_core::workers::WorkerId;
+use gateway_core::{edge, uplink};
 use proto::app::App;
 use proto::channel::ChannelKey;
 use proto::console::Event;
@@ -27,6 +28,7 @@ use proto::position::{Offset, Position};
 use proto::rules::RuleBook;
 use proto::time::{Timestamp, UnixTime};
 
+use super::client::visitor::Visitor;
 use super::client::{self, Client, Command, Handshake, Peer, Socket, Tokens};
 use super::features::Feature;
 use super::gateway::Query;
@@ -69,6 +71,8 @@ pub struct Worker {
     pub observed: Vec<Event>,
     /// The ids of new connections, until the gateway takes them.
     pub opened: Vec<(Connection, ConnectionId)>,
+    /// The orders of clients, until the gateway takes them.
+    pub orders: Vec<uplink::Order>,
     core: worker::Worker<Socket>,
     app: Arc<App>,
     protected_app: Arc<App>,
@@ -76,6 +80,7 @@ pub struct Worker {
     book: Arc<RuleBook>,
     mistake: Option<Mistake>,
     clients: Vec<Client>,
+    visitors: Vec<Visitor>,
     inputs: VecDeque<Input>,
     effects: Vec<Effect>,
     ticked_at: Timestamp,
@@ -115,7 +120,9 @@ impl Worker {
             resume_gaps: Vec::new(),
             observed: Vec::new(),
             opened: Vec::new(),
+            orders: Vec::new(),
             clients: Vec::new(),
+            visitors: Vec::new(),
             lookups: Vec::new(),
             stream_changes: Vec::new(),
             inputs: VecDeque::new(),
@@ -193,7 +200,6 @@ impl Worker {
                     cursor,
                     envelope: subscriptions.len() > 1,
                     rewind: *rewind,
-
                     user: None,
                     valid_for: bearer
                         .map(|bearer| Tokens::new(connection, bearer).of_stream(now, trace)),
@@ -262,21 +268,6 @@ impl Worker {
             self.core
                 .receive(now, client.index, &bytes, &mut self.effects);
         }
-        let is_of_mastodon = |effect: &mut Effect| match effect {
-            Effect::Lookup(lookup) => lookup.question.get::<Question>().is_some(),
-            _ => false,
-        };
-        for effect in self.effects.extract_if(.., is_of_mastodon) {
-            if let Effect::Lookup(lookup) = effect {
-                let question = *lookup.question.get().expect("the type is checked");
-                self.lookups.push(PendingLookup {
-                    worker: self.id,
-                    connection,
-                    question,
-                    lookup,
-                });
-            }
-        }
         self.flush(now, trace);
     }
 
@@ -343,7 +334,8 @@ impl Worker {
             for at in 0..self.clients.len() {
                 has_input |= self.read(now, at, trace);
             }
-            has_input |= self.perform(now);
+            self.visitors.iter().for_each(|visitor| visitor.read(trace));
+            has_input |= self.perform(now, trace);
             if !has_input {
                 return;
             }
@@ -363,7 +355,7 @@ impl Worker {
     }
 
     /// Performs the effects. Returns whether the core has received an answer.
-    fn perform(&mut self, now: Timestamp) -> bool {
+    fn perform(&mut self, now: Timestamp, trace: &Trace) -> bool {
         let mut has_answered = false;
         for effect in std::mem::take(&mut self.effects) {
             match effect {
@@ -384,11 +376,11 @@ impl Worker {
                         self.stream_changes.push(change.clone());
                     }
                 }
-                Effect::Lookup(lookup) => has_answered |= self.look_up(now, lookup),
+                Effect::Lookup(lookup) => has_answered |= self.look_up(now, lookup, trace),
                 Effect::Rewind(rewinder) => {
                     self.queries.push((now, Query::Rewind(self.id, rewinder)))
                 }
-                Effect::Publish(..) => unreachable!("backends publish here, not clients"),
+                Effect::Publish(_, order) => self.orders.push(order),
             }
         }
         has_answered
@@ -405,25 +397,52 @@ impl Worker {
     }
 
     /// Returns whether the lookup is answered at once.
-    fn look_up(&mut self, now: Timestamp, lookup: Lookup) -> bool {
-        if let Some(answer) = verifying::answer(now, &lookup.question, self.mistake) {
+    fn look_up(&mut self, now: Timestamp, lookup: Lookup, trace: &Trace) -> bool {
+        if let Some(answer) = verifying::answer((now, trace.now()), &lookup.question, self.mistake)
+        {
             self.core
                 .handle(now, Input::Answer(lookup, answer), &mut self.effects);
             return true;
         }
+        if let Some(&question) = lookup.question.get::<Question>() {
+            let client = self.clients.iter().find(|it| it.index == lookup.index);
+            self.lookups.extend(client.map(|client| PendingLookup {
+                worker: self.id,
+                connection: client.connection,
+                question,
+                lookup,
+            }));
+            return false;
+        }
         let question = lookup.question.get::<questions::Question>();
-        let Some(questions::Ask::Presence(authorization)) = question.map(|question| &question.ask)
-        else {
-            unreachable!("no client causes {lookup:?}");
-        };
-        let key = authorization.key().clone();
-        self.queries
-            .push((now, Query::Presence(self.id, lookup, key)));
+        match question.map(|question| (question, &question.ask)) {
+            Some((_, questions::Ask::Presence(authorization))) => {
+                let key = authorization.key().clone();
+                let query = Query::Presence(self.id, lookup, key);
+                self.queries.push((now, query));
+            }
+            // Visitors do not read the reply, so it does not wait for the owner.
+            Some((question, questions::Ask::Publish(authorization, content, _))) => {
+                self.orders.push(uplink::Order {
+                    key: authorization.key().clone(),
+                    action: uplink::Action::Publish(content.clone()),
+                    accepted_at: UnixTime(0),
+                    idempotency: None,
+                });
+                let answer = Opaque::new(questions::Answer {
+                    now: UnixTime(0),
+                    result: Ok(questions::Found::Reply(question.encode(Default::default()))),
+                });
+                self.push_answer(Input::Answer(lookup, answer));
+            }
+            _ => unreachable!("no client causes {lookup:?}"),
+        }
         false
     }
 
     /// Removes the clients whose connection the gateway has ended.
     pub fn take_ended(&mut self, trace: &mut Trace) -> Vec<Connection> {
+        self.end_visits(trace);
         let mut ended = Vec::new();
         let (core, effects) = (&mut self.core, &mut self.effects);
         self.clients.retain(|client| {

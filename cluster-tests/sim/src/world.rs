@@ -17,6 +17,7 @@ mod operating;
 mod processes;
 mod registering;
 mod replacing;
+mod revoking;
 mod samples;
 mod service;
 mod split;
@@ -123,6 +124,10 @@ enum Event {
     /// A backend reads or clears a history.
     History,
     Mastodon(mastodon::Event),
+    /// The backend or a client of the app that revokes tokens acts.
+    Revocable,
+    /// That backend has received an answer.
+    Revoked,
     /// An operator tries again to remove a node.
     Remove(usize),
     Status,
@@ -189,6 +194,7 @@ impl Event {
             Self::Stall(client) => (34, client),
             Self::Publish => (35, 0),
             Self::Status => (36, 0),
+            Self::Revocable => (40, 0),
             Self::Beat(slot, ..) | Self::CatchUp(slot) | Self::Register(slot, _) => (37, slot),
             _ => (38, 0),
         };
@@ -336,6 +342,8 @@ pub struct World {
     clients: Vec<Client>,
     connections: Connection,
     orders: Order,
+    /// The number of the last message or call in the app that revokes tokens.
+    revocable_number: u32,
     /// Requests that publishers may repeat with the same key: the channel, and the
     /// remaining repetitions.
     keyed: BTreeMap<Order, (Channel, u8)>,
@@ -408,6 +416,7 @@ impl World {
             open: vec![false; scenario.faults.len()],
             connections: 0,
             orders: 0,
+            revocable_number: 0,
             keyed: BTreeMap::new(),
             shards: channels
                 .iter()
@@ -529,6 +538,7 @@ impl World {
         }
         self.begin_mastodon();
         self.begin_history();
+        self.begin_revoking();
         self.schedule(Moment(0), Event::Election);
         self.schedule(Moment::ms(1_000), Event::Publish);
         self.schedule(Moment::ms(1_000), Event::Sample);
@@ -621,6 +631,8 @@ impl World {
             Event::Stall(client) => self.stop_reading(client),
             Event::Read(client, connection) => self.read_again(client, connection),
             Event::History => self.use_history(),
+            Event::Revocable => self.use_revocable_app(),
+            Event::Revoked => self.publish_after_answer(),
             Event::Publish => self.publish(),
             Event::Mastodon(event) => self.handle_mastodon(event),
             Event::Again(first) => self.publish_again(first),

@@ -1,5 +1,5 @@
-//! The queries of a gateway's shell to owners: pages for backends and for rewinds, and the presence
-//! for Centrifuge clients. Equal reads do not share a query here.
+//! The queries of a gateway's shell to owners: pages for backends and for rewinds, the presence for
+//! Centrifuge clients, and standings. Equal reads do not share a query here.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -19,10 +19,12 @@ use proto::error::ErrorCode;
 use proto::message::{HistoryPage, QueryAnswer, QueryKind, Read, ReadFrom};
 use proto::position::{Offset, Position};
 use proto::rules::RuleBook;
+use proto::standing::Revocation;
 use proto::time::{Timestamp, UnixTime};
 
+use crate::client::visitor;
 use crate::mistakes::Mistake;
-use crate::trace::{Fact, HistoryFact, Page, Trace};
+use crate::trace::{Call, Fact, HistoryFact, Page, RevocationFact, Trace};
 use crate::workload::{channel_of, order_of};
 
 /// The pause of a backend between two pages, and that before a worker learns of a failed rewind.
@@ -35,6 +37,8 @@ pub enum Query {
     Pages(Read),
     Rewind(WorkerId, Rewinder),
     Presence(WorkerId, Lookup, ChannelKey),
+    /// A backend waits until all gateways act on its change.
+    Standing(Call, Revocation),
 }
 
 #[derive(Debug, Default)]
@@ -59,6 +63,9 @@ impl Queries {
             Query::Presence(.., key) => QueryKind::Members {
                 key: key.clone(),
                 after: None,
+            },
+            Query::Standing(call, _) => QueryKind::Standing {
+                key: visitor::channel_of(call.user),
             },
         };
         self.last_ticket += 1;
@@ -123,12 +130,20 @@ impl Queries {
                 self.answers
                     .push((now, worker, Input::Answer(lookup, answer)));
             }
+            (Query::Standing(call, change), result) => {
+                let is_done = matches!(result, Ok(QueryAnswer::Standing { standing, .. }) if standing.includes(change));
+                let error = (!is_done).then_some(ErrorCode::UnknownOutcome);
+                facts.push(RevocationFact::Answered(call, error).into());
+            }
             (query, Ok(answer)) => panic!("{answer:?} does not answer {query:?}"),
         }
     }
 }
 
 fn record(read: &Read, page: &HistoryPage, requested_at: usize, facts: &mut Vec<Fact>) {
+    if visitor::owns(&read.key) {
+        return;
+    }
     let channel = channel_of(&read.key);
     for (position, message) in page.iter() {
         facts.push(HistoryFact::Message(position, order_of(message)).of(channel));

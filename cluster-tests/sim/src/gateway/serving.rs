@@ -24,9 +24,11 @@ use super::database::Database;
 use super::filter::{Filter, Item};
 use super::queries::{Queries, Query};
 use super::recorder::Recorder;
+use super::revoking::Revoking;
 use super::vitals::Vitals;
 use super::{Action, ClientInput, Outgoing, PublishRequest, WORKERS};
 use crate::Setup;
+use crate::client::visitor;
 use crate::coverage::Case;
 use crate::mistakes::{FirstJoins, Mistake, Statements, UnansweredPublishes, Windows};
 use crate::payloads;
@@ -37,7 +39,7 @@ use crate::workload::{Place, channel_of};
 #[derive(Debug)]
 pub(super) struct Serving {
     number: u8,
-    mistake: Option<Mistake>,
+    pub(super) mistake: Option<Mistake>,
     database: Database,
     filter: Filter,
     /// The rules that the workers have.
@@ -52,7 +54,8 @@ pub(super) struct Serving {
     pub(super) edge: Edge,
     pub(super) workers: Vec<Worker>,
     pub(super) queries: Queries,
-    tickets: u64,
+    pub(super) revoking: Revoking,
+    pub(super) tickets: u64,
     /// The unanswered requests to clear a history.
     clears: HashMap<Ticket, Channel>,
     pub(super) orders: HashMap<Ticket, PublishRequest>,
@@ -90,6 +93,7 @@ impl Serving {
             mistake,
             database: Database::new(me.incarnation.0, mistake),
             filter: Filter::default(),
+            revoking: Revoking::new(edge.standings()),
             edge,
             workers: (0..WORKERS as u8)
                 .map(|number| Worker::new(number, me.clone(), now, setup, &book))
@@ -142,13 +146,22 @@ impl Serving {
                 self.clears.insert(ticket, channel_of(&key));
                 uplink::Order::command(key, CommandKind::ClearHistory)
             }
+            ClientInput::Revocable(input) => {
+                self.submit_revocable(now, (ticket, input), trace, out)?
+            }
         };
         self.tickets += 1;
         Some(Input::Publish { ticket, order })
     }
 
     /// The edge answers the order of a backend.
-    pub(super) fn published(&mut self, (ticket, result): uplink::Answer, out: &mut Outgoing) {
+    pub(super) fn published(
+        &mut self,
+        now: Timestamp,
+        (ticket, result): uplink::Answer,
+        out: &mut Outgoing,
+    ) {
+        self.commanded(now, (ticket, result.err()), out);
         let is_alone =
             self.requiring.remove(&ticket) && result.is_ok_and(|accepted| accepted.copies < 2);
         let result = result.map(|accepted| accepted.position);
@@ -260,7 +273,9 @@ impl Serving {
     /// Passes a step of the edge to its workers, or to the filter.
     pub(super) fn step(&mut self, now: Timestamp, key: ChannelKey, step: Step, out: &mut Outgoing) {
         record_arrivals(&key, &step, out);
-        if let Step::Gap { gap, kept, .. } = &step {
+        if let Step::Gap { gap, kept, .. } = &step
+            && !visitor::owns(&key)
+        {
             let is_ahead = kept
                 .as_ref()
                 .is_some_and(|kept| kept.publication.offset > gap.latest.offset);

@@ -339,6 +339,7 @@ impl Node {
                         other,
                         Record::Closed(_)
                             | Record::Dismiss
+                            | Record::Standings(_)
                             | Record::Fragment(_)
                             | Record::Skipped { .. }
                     ),

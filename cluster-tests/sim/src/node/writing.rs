@@ -81,8 +81,7 @@ impl Node {
     pub(super) fn write_replicas(&mut self) {
         let Some(log) = &mut self.log else { return };
         for mut entry in self.replicas.take_unwritten() {
-            self.mistake
-                .lose_clears(Mistake::ClearNotWritten, &mut entry.records);
+            self.mistake.lose_written(&mut entry.records);
             log.next.confirmation = log.is_awaited.then(|| log.confirmations.write(entry.shard));
             log.next.entries.push(entry);
         }

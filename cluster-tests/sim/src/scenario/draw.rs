@@ -81,6 +81,14 @@ fn draw_features(random: &mut Random, constraints: &Constraints) -> Vec<Feature>
             Feature::Members | Feature::SharedLinks => 650,
             Feature::BareShards | Feature::Mastodon | Feature::Machines => 250,
             Feature::ShortDiskWait => 150,
+            // It makes runs longer, and reveals only its own mistakes.
+            Feature::Revocation
+                if constraints
+                    .mistake
+                    .is_some_and(|it| !it.concerns_standings()) =>
+            {
+                0
+            }
             _ => 400,
         };
         random.chance(permille) || constraints.features.contains(feature)

@@ -165,6 +165,7 @@ impl fmt::Display for Fact {
                 write!(f, "order {order} of channel {channel} arrives {state}")
             }
             Self::Mastodon(fact) => fact.fmt(f),
+            Self::Revocation(fact) => write!(f, "revocable app: {fact:?}"),
             Self::History(channel, fact) => write!(f, "history of channel {channel}: {fact:?}"),
             Self::Session(connection, fact) => write!(f, "connection {connection}: {fact:?}"),
             Self::Closed { connection } => write!(f, "connection {connection} ends"),

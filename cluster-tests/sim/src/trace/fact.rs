@@ -4,7 +4,7 @@ use proto::position::{Gap, Position};
 
 use super::{
     Answer, Channel, Connection, HistoryFact, Hook, MastodonFact, Order, Process, Protocol,
-    SessionFact, User, Users,
+    RevocationFact, SessionFact, User, Users,
 };
 use crate::clock::Moment;
 use crate::coverage::Case;
@@ -422,6 +422,8 @@ pub enum Fact {
     History(Channel, HistoryFact),
     /// Something has happened to a client with a token.
     Session(Connection, SessionFact),
+    /// Something has happened in the app that revokes tokens.
+    Revocation(RevocationFact),
     /// A fault begins.
     Begins(Fault),
     /// A fault ends.

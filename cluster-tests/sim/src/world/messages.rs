@@ -8,7 +8,7 @@ use proto::subject::Address;
 
 use super::{Event, Program, World};
 use crate::network::{Subject, Way};
-use crate::trace::Fact;
+use crate::trace::{Fact, RevocationFact};
 
 impl World {
     pub(super) fn arrive(&mut self, at: usize, subject: Subject, bytes: Bytes) {
@@ -27,6 +27,7 @@ impl World {
         if subject == Subject::NodeBeats {
             self.record_node_beat(at, &bytes);
         }
+        let wall = self.slots[at].clock.wall(self.now);
         match &mut self.slots[at].program {
             Program::Node(node) => {
                 let out = &mut self.node_out;
@@ -37,7 +38,10 @@ impl World {
                 }
             }
             Program::Gateway(gateway) => {
+                gateway.look_at_clocks(now, wall, &mut self.gateway_out);
                 gateway.receive(now, subject, bytes, &mut self.gateway_out);
+                // It may have received its map.
+                gateway.look_at_clocks(now, wall, &mut self.gateway_out);
                 self.perform_gateway(at);
             }
             // These have no subscriptions.
@@ -87,8 +91,13 @@ impl World {
             !self.gateway_out.is_cluster_replaced,
             "a gateway takes its own cluster for another one"
         );
+        let mut is_revoked = false;
         for fact in self.gateway_out.facts.drain(..) {
+            is_revoked |= matches!(fact, Fact::Revocation(RevocationFact::Answered(_, None)));
             self.trace.add(fact);
+        }
+        if is_revoked {
+            self.schedule(self.now, Event::Revoked);
         }
         if std::mem::take(&mut self.gateway_out.needs_format_2)
             && self.agreement.last().agreed.format.is_one()

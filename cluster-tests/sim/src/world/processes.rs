@@ -175,20 +175,29 @@ impl World {
                 since: self.now,
                 ..Pause::default()
             });
-            let process = slot.process;
-            let paused = |fault| matches!(fault, Fault::Pause { process: of, machine: true, .. } if of == process);
-            if self.open_faults().any(paused) {
+            if self.is_machine_paused(at) {
                 self.slots[at].clock.pause(self.now);
             }
         }
     }
 
-    /// A node reads its clocks, as it does before it acts as an owner.
+    /// Such a machine takes no packets.
+    pub(super) fn is_machine_paused(&self, at: usize) -> bool {
+        let process = self.slots[at].process;
+        let pauses = |fault| matches!(fault, Fault::Pause { process: of, machine: true, .. } if of == process);
+        self.slots[at].pause.is_some() && self.open_faults().any(pauses)
+    }
+
+    /// A process reads its clocks, as it does before it relies on a lease.
     pub(super) fn look_at_clocks(&mut self, at: usize) {
         let slot = &mut self.slots[at];
         let (now, wall) = (slot.clock.timestamp(self.now), slot.clock.wall(self.now));
-        if let (Program::Node(node), None) = (&mut slot.program, &slot.pause) {
-            node.look_at_clocks(now, wall);
+        match (&mut slot.program, &slot.pause) {
+            (Program::Node(node), None) => node.look_at_clocks(now, wall),
+            (Program::Gateway(gateway), None) => {
+                gateway.look_at_clocks(now, wall, &mut self.gateway_out);
+            }
+            _ => {}
         }
     }
 
@@ -301,7 +310,10 @@ impl World {
                 Ticker::Membership | Ticker::Report => {}
                 Ticker::Mesh => unreachable!("nodes have no mesh task"),
             },
-            Program::Gateway(gateway) => gateway.tick(now, &mut self.trace, &mut self.gateway_out),
+            Program::Gateway(gateway) => {
+                gateway.look_at_clocks(now, slot.clock.wall(self.now), &mut self.gateway_out);
+                gateway.tick(now, &mut self.trace, &mut self.gateway_out);
+            }
             Program::Starting { .. } | Program::Down => {}
         }
         self.schedule(next, Event::Tick(at, life, ticker));

@@ -211,6 +211,7 @@ impl World {
             }
         }
         self.post_probes();
+        self.probe_revoking();
         let last_webhooks = 2 * u32::from(self.scenario.features.has(Feature::Webhooks)) * DOUBT;
         self.schedule(self.now + PROBING + last_webhooks, Event::Finish);
     }

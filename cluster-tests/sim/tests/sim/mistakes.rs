@@ -54,6 +54,9 @@ fn world(mistake: Mistake, seed: u64) -> Scenario {
         ClearNotReplicated => (&[History], &[NodeCrash]),
         ClearNotWritten => (&[History], &[PowerCut]),
         ConnectionExitLost => (&[Centrifuge, Members], &[]),
+        RevokedAtOnce | AppliedNotReported => (&[Revocation], &[]),
+        StandingsNotReplicated => (&[Revocation], &[NodeCrash]),
+        StandingsNotWritten => (&[Revocation], &[PowerCut]),
         _ => (&[], &[]),
     };
     let mut scenario = Scenario::draw(
@@ -556,4 +559,27 @@ fn a_status_that_ignores_lost_shards_is_found() {
 #[test]
 fn a_console_that_forgets_closed_connections_is_found() {
     breaks(Mistake::ClosesNotRecorded, &["verdicts_are_true"]);
+}
+
+#[test]
+fn a_revocation_that_does_not_wait_for_gateways_is_found() {
+    breaks(Mistake::RevokedAtOnce, &["nothing_after_revocation"]);
+}
+
+#[test]
+fn a_standby_without_standings_is_found() {
+    breaks(
+        Mistake::StandingsNotReplicated,
+        &["nothing_after_revocation"],
+    );
+}
+
+#[test]
+fn a_log_without_standings_is_found() {
+    breaks(Mistake::StandingsNotWritten, &["nothing_after_revocation"]);
+}
+
+#[test]
+fn a_worker_that_confirms_no_standings_is_found() {
+    breaks(Mistake::AppliedNotReported, &["revocation_is_answered"]);
 }
