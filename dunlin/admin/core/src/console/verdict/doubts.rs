@@ -6,7 +6,7 @@ use proto::console::Subject;
 use proto::inspection::EventKind;
 
 use super::Case;
-use crate::api::console::Verdict;
+use crate::api::console::{Kind, Verdict};
 use crate::console::SKEW_MS;
 use crate::console::search::Wanted;
 use crate::journal::{ENTRIES_MAX, Entry, EventDetails, GatewayEvent, NOTICED_MAX};
@@ -54,11 +54,26 @@ impl Case {
             .any(|entry| entry.at.millis() >= since && is_loss(entry))
         {
             Some("a node has failed or restarted, which may have lost it")
+        } else if self.has_new_epoch(since) {
+            Some("the channel has begun a new epoch, which may have lost it")
         } else {
             let is_new =
                 at.is_some_and(|at| self.replies().all(|evidence| evidence.started_at > at));
             is_new.then_some("the server has started after that time")
         }
+    }
+
+    /// Whether a gateway has seen the channel lose its epoch. The journal does not show that if a node
+    /// ends in the middle of its drain.
+    fn has_new_epoch(&self, since: u64) -> bool {
+        let anonymous = self.replies().flat_map(|evidence| &evidence.anonymous);
+        self.events().chain(anonymous).any(|event| {
+            let positions = event.previous.zip(event.position);
+            event.kind == Kind::Gap
+                && event.at >= since
+                && event.is_in(&self.key)
+                && positions.is_some_and(|(before, after)| before.epoch != after.epoch)
+        })
     }
 
     /// Why the subject may have had a connection or a subscription since a time that is not known.
