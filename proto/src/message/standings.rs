@@ -24,7 +24,7 @@ pub struct CopyStandings {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum KnownStandings {
-    /// The changes up to this revision. Each owner counts revisions anew.
+    /// The changes up to this revision. Revisions of different owners are unrelated.
     Revision(u64),
     /// Nothing from this owner, and standings with this [digest](crate::standing::digest).
     Digest(u64),

@@ -55,7 +55,7 @@ pub(super) fn print(line: impl std::fmt::Display) -> Result<bool, Failure> {
     }
 }
 
-/// The server writes only lone surrogates as `\udXXX`. No text of Rust can have them.
+/// Replaces lone surrogates, which a Rust string cannot contain. The server escapes no other surrogate.
 fn without_lone_surrogates(json: &str) -> String {
     let (mut text, mut rest) = (String::with_capacity(json.len()), json);
     while let Some((before, after)) = rest.split_once('\\') {
