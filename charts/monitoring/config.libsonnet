@@ -60,7 +60,9 @@
   leader_changes: 3,
   // Times in an hour that a gateway was declared dead.
   declared_dead: 3,
+  // The time that a certificate has left: fewer than these days, and less than its lifetime divided by these parts.
   certificate_days: { warning: 14, critical: 3 },
+  certificate_parts: { warning: 6, critical: 12 },
   volume_free: 0.15,
   memory_used: 0.9,
 

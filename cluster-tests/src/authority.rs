@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::ErrorKind;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use proto_bus::outgoing::{Authorities, Tls, TlsStream, Verification};
@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use crate::certificate::Certificate;
 use crate::client::request;
 use crate::nats::free_address;
-use crate::{PATIENCE, eventually, skipped};
+use crate::{PATIENCE, eventually, repository, skipped};
 
 /// A running Pebble. Dropping it ends its processes.
 #[derive(Debug)]
@@ -24,6 +24,7 @@ pub struct Authority {
     pub directory: String,
     /// The certificate of that URL, for the name `localhost`.
     own: Certificate,
+    management: String,
     dns_management: String,
     _processes: [Child; 2],
 }
@@ -32,6 +33,20 @@ impl Authority {
     /// Starts an authority that checks domains at the port of `checked`. Its DNS knows no name yet.
     /// `None`: Pebble is not installed, and the test is skipped.
     pub async fn start(checked: &str, lifetime_s: u32) -> Result<Option<Self>> {
+        Self::start_program("pebble".as_ref(), checked, lifetime_s).await
+    }
+
+    /// Starts the newer Pebble of scripts/prerequisites, which suggests times of renewal.
+    pub async fn start_suggesting(checked: &str, lifetime_s: u32) -> Result<Option<Self>> {
+        let program = repository().join("target/tools/newer/pebble");
+        if !program.exists() {
+            skipped("a newer pebble is not installed");
+            return Ok(None);
+        }
+        Self::start_program(&program, checked, lifetime_s).await
+    }
+
+    async fn start_program(program: &Path, checked: &str, lifetime_s: u32) -> Result<Option<Self>> {
         let own = Certificate::new()?;
         let (listen, management) = (free_address()?, free_address()?);
         let (dns, dns_management) = (free_address()?, free_address()?);
@@ -43,6 +58,7 @@ impl Authority {
             "privateKey": own.folder.path("tls.key"),
             "tlsPort": port(checked)?,
             "certificateValidityPeriod": lifetime_s,
+            "profiles": { "default": { "description": "", "validityPeriod": lifetime_s } },
         }});
         let config = own.folder.file("pebble.json", &config.to_string())?;
         let spawn = |command: &mut Command, log: &str| {
@@ -62,7 +78,7 @@ impl Authority {
             }
             resolver => resolver?,
         };
-        let mut pebble = Command::new("pebble");
+        let mut pebble = Command::new(program);
         pebble.args(["-dnsserver", &dns, "-config"]).arg(config);
         pebble.env("PEBBLE_VA_NOSLEEP", "1");
         pebble.env("PEBBLE_WFE_NONCEREJECT", "0");
@@ -83,6 +99,7 @@ impl Authority {
         Ok(Some(Self {
             directory: format!("https://localhost:{}/dir", port(&listen)?),
             own,
+            management,
             dns_management,
             _processes: processes,
         }))
@@ -109,6 +126,25 @@ impl Authority {
         protocol: &str,
     ) -> Result<TlsStream<TcpStream>> {
         connect(address, domain, self.own.folder.path("root.crt"), protocol).await
+    }
+
+    /// Suggests a window in the past for a certificate, as an authority does before it revokes one.
+    pub async fn recall(&self, certificate: &str) -> Result<()> {
+        let window = json!({ "start": "2020-01-01T00:00:00Z", "end": "2020-01-02T00:00:00Z" });
+        let suggestion = json!({ "suggestedWindow": window }).to_string();
+        let body = json!({ "Certificate": certificate, "ARIResponse": suggestion }).to_string();
+        let head = format!(
+            "POST /set-renewal-info/ HTTP/1.0\r\nuser-agent: test\r\ncontent-length: {}",
+            body.len()
+        );
+        let mut stream = connect(&self.management, "localhost", self.ca(), "http/1.1").await?;
+        stream
+            .write_all(format!("{head}\r\n\r\n{body}").as_bytes())
+            .await?;
+        let mut answer = String::new();
+        timeout(PATIENCE, stream.read_to_string(&mut answer)).await??;
+        ensure!(answer.starts_with("HTTP/1.0 200"), "{answer}");
+        Ok(())
     }
 
     /// How many orders it has received.

@@ -13,6 +13,8 @@ use crate::process::{ServerProcess, command_of};
 #[derive(Debug)]
 pub struct Cgroup {
     directory: PathBuf,
+    /// The file with its limit.
+    limit: PathBuf,
 }
 
 impl Cgroup {
@@ -23,13 +25,17 @@ impl Cgroup {
         let files = config_core::memory::limit_files(&cgroups, &mounts);
         let own = files.first()?;
         let directory = own.with_file_name(format!("dunlin-test-{}", std::process::id()));
+        let limit = directory.join(own.file_name()?);
         fs::create_dir(&directory).ok()?;
-        let cgroup = Self { directory };
-        let limit = cgroup.directory.join(own.file_name()?);
-        let mut limit = File::options().write(true).open(limit).ok()?;
-        let bytes = (limit_mib << 20).to_string();
-        limit.write_all(bytes.as_bytes()).ok()?;
+        let cgroup = Self { directory, limit };
+        cgroup.set_limit(limit_mib).ok()?;
         Some(cgroup)
+    }
+
+    /// Changes the limit, also of processes that run.
+    pub fn set_limit(&self, limit_mib: usize) -> Result<()> {
+        let mut file = File::options().write(true).open(&self.limit)?;
+        Ok(file.write_all((limit_mib << 20).to_string().as_bytes())?)
     }
 
     /// A command that runs the program and the arguments of another one in this cgroup.

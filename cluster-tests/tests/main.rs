@@ -60,6 +60,7 @@ mod commands {
 
 /// Settings, secrets and the sources of apps.
 mod configuration {
+    mod admin_token;
     mod apps;
     mod databases;
     mod dotenv;
@@ -75,6 +76,7 @@ mod configuration {
 
 /// What operators see: status, metrics, logs and the console.
 mod observation {
+    mod admin_proxy;
     mod connection_count;
     pub(crate) mod console;
     mod console_page;
@@ -89,6 +91,7 @@ mod observation {
     mod stalled_log;
     mod status;
     mod status_gateways;
+    mod status_restarts;
     mod summed_shards;
 }
 

@@ -130,6 +130,9 @@ enum Command {
     /// Leave the replicas of a Deployment to its autoscaler; a hook of the Helm chart.
     #[command(hide = true)]
     DisownReplicas(cli::disown::Options),
+    /// Pass connections to the admin address of a node that answers; the dashboard of the Helm chart.
+    #[command(hide = true)]
+    AdminProxy(cli::admin_proxy::Options),
 }
 
 fn main() -> ExitCode {
@@ -232,5 +235,6 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Completions(options) => cli::completions::run(&options, &mut Cli::command()),
         Command::Reference(options) => reference::run(&options, Cli::command()),
         Command::DisownReplicas(options) => cli::disown::run(&options),
+        Command::AdminProxy(options) => cli::admin_proxy::run(&options),
     }
 }

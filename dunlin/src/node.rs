@@ -13,7 +13,7 @@ use dunlin_config::exit::{Exit, Failure};
 use dunlin_config::flags::Flags;
 use dunlin_config::tokens::Tokens;
 use futures_util::future::BoxFuture;
-use node::core::cluster::gateways::connections::{Connections, Missing};
+use node::core::cluster::gateways::connections::{Figures, Missing};
 use node::core::cluster::placement::requests::{PlacementRefusal, PlacementRequest};
 use node::core::cluster::stopping::Stage;
 use node::core::serving::checkpoint::ShardCheckpoint;
@@ -278,7 +278,7 @@ impl Nodes for Member {
         protection.map_err(|why| why.to_string())
     }
 
-    fn connections(&self) -> Result<Connections, Missing> {
+    fn connections(&self) -> Result<Figures, Missing> {
         let node = self.node.get().ok_or(Missing::Bus)?;
         node.connections()
     }

@@ -13,7 +13,9 @@ use dunlin_config::tokens::{TokenFile, Tokens};
 use dunlin_config::values::LogFormat;
 use futures_util::FutureExt;
 use proto_bus::conditions::of_gateways::FEW_OPEN_FILES;
-use proto_bus::conditions::of_processes::{MEMORY_NEAR_LIMIT, OUTPUT_STALLED};
+use proto_bus::conditions::of_processes::{
+    MEMORY_LIMIT_LOWERED, MEMORY_NEAR_LIMIT, OUTPUT_STALLED,
+};
 use proto_bus::{conditions, outgoing};
 use tokio::runtime::Builder;
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -78,8 +80,10 @@ where
         signal(SignalKind::hangup()).map_err(|error| Exit::Software.with(error))?
     };
     runtime.spawn(log_hangups(hangups));
-    runtime.spawn(review());
+    runtime.spawn(review(config.memory_limit, config.sized_for));
+    let only_token = config.admin_token.as_ref().map(Tokens::of_operator);
     let tokens = token_file.as_ref().map(TokenFile::tokens);
+    let tokens = tokens.or(only_token.map(Arc::new));
     if let Some(file) = token_file {
         runtime.spawn(file.follow());
     }
@@ -110,13 +114,17 @@ pub(crate) fn start_again() {
     }
 }
 
-/// Keeps the conditions up to date that no event announces.
-async fn review() {
-    let review = || {
+/// Keeps the conditions up to date that no event announces. The arguments are those of
+/// [`dunlin_config::Server`].
+async fn review(memory_limit: Option<usize>, sized_for: Option<usize>) {
+    let review = move || {
         outgoing::review();
         let used = telemetry::process::resident_bytes() as usize;
-        let pressure = dunlin_config::memory_limit().and_then(|limit| limit.pressure(used));
+        let limit = dunlin_config::memory_limit(memory_limit);
+        let pressure = limit.as_ref().and_then(|limit| limit.pressure(used));
         conditions::set(MEMORY_NEAR_LIMIT, "", pressure);
+        let shortfall = limit.and_then(|limit| limit.shortfall(sized_for?));
+        conditions::set(MEMORY_LIMIT_LOWERED, "", shortfall);
         conditions::set(OUTPUT_STALLED, "", telemetry::output::problem());
     };
     while tokio::task::spawn_blocking(review).await.is_ok() {

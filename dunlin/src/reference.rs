@@ -113,7 +113,10 @@ fn metrics() -> Result<String, prometheus::Error> {
     rows(&mut page, &cluster.gather());
     node.presence_members.with_label_values(&["app-id"]);
     node.jobs.add_endpoint("app-id", "backend");
-    gateway.certificate_expires_at(UnixTime(0));
+    gateway.set_certificate_expiry(proto_bus::pem::Expiry {
+        at: UnixTime(0),
+        lifetime: std::time::Duration::ZERO,
+    });
     gateway.key_set_age.with_label_values(&["app-id", "issuer"]);
     let mut later = exporter.families();
     later.retain(|family| fresh.iter().all(|known| known.name() != family.name()));

@@ -36,6 +36,7 @@ fn flags_and_variables_are_read_without_what_stands_around_them() {
         ("rebalance", "all"),
         ("outbox-bytes-max", "64k"),
         ("memory-budget", "64MiB"),
+        ("memory-limit", "64MiB"),
         ("outbox-bytes-total-max", "64MB"),
     ];
     fn try_all(command: &Command, path: &[&str], samples: &[(&str, &str)]) -> usize {

@@ -29,7 +29,8 @@ use proto_bus::conditions::{self, of_clients::CLIENTS_STUCK};
 
 use crate::admission::{ConnectionPermit, Denial};
 use crate::context::{Context, Handover, Slot};
-use crate::core::admission::Refusal;
+use crate::core::admission::{LimitOwner, Refusal};
+use crate::core::limits::Limiter;
 use crate::core::rebalance::{Retry, SendOn};
 use crate::core::worker::{GuardedSession, Transport};
 use crate::problem::Problem;
@@ -259,6 +260,9 @@ impl Attempt {
 
     fn count_limit(&self, app: Option<&App>, refusal: Refusal) {
         self.context.metrics.count_limited(refusal.limiter, 1);
+        if refusal.limiter == Limiter::Connections && refusal.of != LimitOwner::Address {
+            self.context.metrics.outcomes.count_refused_full();
+        }
         let outcome = Problem::from(refusal).outcome();
         self.exceeded.get_or_init(|| outcome);
         self.count_outcome(app, outcome);

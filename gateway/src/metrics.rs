@@ -23,8 +23,8 @@ use proto::error::ErrorCode;
 use proto::id::AppId;
 use proto::outcome::{Operation, Outcome};
 use proto::probe::Evidence;
-use proto::time::{Timestamp, UnixTime};
-use proto_bus::pem::EXPIRY_METRIC;
+use proto::time::Timestamp;
+use proto_bus::pem::{EXPIRY_METRIC, Expiry, LIFETIME_METRIC};
 
 use crate::core::limits::Limiter;
 use crate::core::token;
@@ -73,6 +73,7 @@ pub struct Metrics {
     limited: IntCounterVec,
     certificates: IntCounterVec,
     certificate_expiry: IntGaugeVec,
+    certificate_lifetime: IntGaugeVec,
     config_reloads: IntCounterVec,
     clients: IntGaugeVec,
     sent: IntCounterVec,
@@ -117,6 +118,7 @@ impl Metrics {
             limited: registrar.counters("dunlin_rate_limit_triggered_total", "Operations of clients and backends that exceeded a limit, by limiter.", &["limiter"])?,
             certificates: registrar.counters("dunlin_certificate_reloads_total", "Reloads of the certificate after its files had changed, by result.", &["result"])?,
             certificate_expiry: registrar.add(IntGaugeVec::new(Opts::new(EXPIRY_METRIC.0, EXPIRY_METRIC.1), &["use"])?)?,
+            certificate_lifetime: registrar.add(IntGaugeVec::new(Opts::new(LIFETIME_METRIC.0, LIFETIME_METRIC.1), &["use"])?)?,
             config_reloads: registrar.counters("dunlin_config_reloads_total", "Times that the gateway has read its configuration file again after a change, by result. After `failed`, the apps stay as they were.", &["result"])?,
             clients: registrar.add(IntGaugeVec::new(Opts::new("dunlin_connected_clients", "Current client connections, by type and app."), &["type", "app"])?)?,
             sent: registrar.counters("dunlin_messages_sent_total", "Messages sent to clients, live or when they resume, by type and app. A message counts when it is written or queued. Joins, leaves, counts and gaps are not included.", &["type", "app"])?,
@@ -160,11 +162,13 @@ impl Metrics {
         ["ok", "failed"].map(|result| self.certificates.with_label_values(&[result]))
     }
 
-    /// The present certificate for clients expires at this time. Without a certificate, there is
-    /// no such metric.
-    pub fn certificate_expires_at(&self, expiry: UnixTime) {
+    /// Takes the expiry of the present certificate for clients. Without a certificate, there are
+    /// no such metrics.
+    pub fn set_certificate_expiry(&self, expiry: Expiry) {
         let expires = self.certificate_expiry.with_label_values(&["client"]);
-        expires.set(expiry.secs() as i64);
+        expires.set(expiry.at.secs() as i64);
+        let lifetime = self.certificate_lifetime.with_label_values(&["client"]);
+        lifetime.set(expiry.lifetime.as_secs() as i64);
     }
 
     /// Counts a change of the configuration file, and whether the new file is valid.

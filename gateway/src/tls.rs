@@ -77,7 +77,7 @@ impl Certificates {
 
     fn report_expiry(&self, metrics: &Metrics) {
         if let Some(expiry) = self.current().and_then(|current| expiry(&current.cert)) {
-            metrics.certificate_expires_at(expiry);
+            metrics.set_certificate_expiry(expiry);
         }
     }
 }

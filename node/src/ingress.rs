@@ -21,7 +21,7 @@ use tokio::sync::{mpsc, watch};
 
 use crate::core::busiest;
 use crate::core::cluster::gateways::Silence;
-use crate::core::cluster::gateways::connections::{Connections, Missing};
+use crate::core::cluster::gateways::connections::{Figures, Missing};
 use crate::core::cluster::gone::Gone;
 use crate::core::cluster::inspection;
 use crate::core::serving::ingress::{self, Effect, Input};
@@ -55,7 +55,7 @@ pub(crate) struct Ingress {
     /// Empty between inputs, and reused.
     effects: Vec<Effect>,
     /// The clients of the whole cluster, for the admin address.
-    pub(crate) connections: watch::Sender<Result<Connections, Missing>>,
+    pub(crate) connections: watch::Sender<Result<Figures, Missing>>,
     /// `None`: the node has no cluster, so no other node can be missing.
     switcher: Option<Switcher>,
     bus: Option<BusHandle>,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use proto::inspection::{Answer, Question};
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::core::cluster::gateways::connections::{Connections, Missing};
+use crate::core::cluster::gateways::connections::{Figures, Missing};
 use crate::webhooks;
 
 /// Most questions in the queue. Further callers wait.
@@ -21,14 +21,14 @@ pub(crate) type Mail = (Question, oneshot::Sender<Answer>);
 pub struct Inspector {
     mailbox: mpsc::Sender<Mail>,
     jobs: webhooks::Mailbox,
-    connections: watch::Receiver<Result<Connections, Missing>>,
+    connections: watch::Receiver<Result<Figures, Missing>>,
 }
 
 impl Inspector {
     pub(crate) fn new(
         mailbox: mpsc::Sender<Mail>,
         jobs: webhooks::Mailbox,
-        connections: watch::Receiver<Result<Connections, Missing>>,
+        connections: watch::Receiver<Result<Figures, Missing>>,
     ) -> Self {
         Self {
             mailbox,
@@ -41,7 +41,7 @@ impl Inspector {
     ///
     /// # Errors
     /// [`Missing`].
-    pub fn connections(&self) -> Result<Connections, Missing> {
+    pub fn connections(&self) -> Result<Figures, Missing> {
         self.connections.borrow().clone()
     }
 

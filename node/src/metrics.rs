@@ -400,6 +400,8 @@ pub struct ClusterMetrics {
     pub(crate) exchanges: IntCounter,
     /// When the certificate of this node expires, in seconds since 1970; 0: unknown.
     pub(crate) certificate_expiry: IntGauge,
+    /// For how many seconds that certificate was issued.
+    pub(crate) certificate_lifetime: IntGauge,
     /// Reloads of the certificates: successful and failed.
     pub(crate) certificate_reloads: [IntCounter; 2],
     leader: std::sync::Mutex<Option<u64>>,
@@ -428,9 +430,10 @@ impl ClusterMetrics {
         for state in GOSSIP_STATES {
             gossip.with_label_values(&[state]).set(0);
         }
-        let (name, help) = proto_bus::pem::EXPIRY_METRIC;
-        let expiry = IntGaugeVec::new(Opts::new(name, help), &["use"])?;
-        let expiry = add(registry, expiry)?;
+        let of_certificate = |(name, help): (&str, &str)| {
+            let gauges = add(registry, IntGaugeVec::new(Opts::new(name, help), &["use"])?);
+            gauges.map(|gauges| gauges.with_label_values(&["node"]))
+        };
         let reloads = IntCounterVec::new(
             Opts::new(
                 "dunlin_certificate_reloads_total",
@@ -498,7 +501,8 @@ impl ClusterMetrics {
                     "How often this node, as the leader, has exchanged two shards between a busy and an idle node.",
                 )?,
             )?,
-            certificate_expiry: expiry.with_label_values(&["node"]),
+            certificate_expiry: of_certificate(proto_bus::pem::EXPIRY_METRIC)?,
+            certificate_lifetime: of_certificate(proto_bus::pem::LIFETIME_METRIC)?,
             certificate_reloads: ["ok", "failed"]
                 .map(|result| reloads.with_label_values(&[result])),
             leader: std::sync::Mutex::new(None),

@@ -574,12 +574,14 @@ groups:
       - alert: DunlinCertificateExpires
         expr: |-
           min by (cluster, namespace, pod, instance, use) (dunlin_certificate_expiry_timestamp_seconds > 0) - time() < 3 * 86400
+          unless min by (cluster, namespace, pod, instance, use) (dunlin_certificate_expiry_timestamp_seconds) - time()
+            >= min by (cluster, namespace, pod, instance, use) (dunlin_certificate_lifetime_seconds) / 12
         for: 15m
         labels:
           severity: critical
         annotations:
           summary: |-
-            A certificate expires within 3 days
+            A certificate is about to expire
           description: |-
             The certificate of {{ $labels.pod }} {{ $labels.instance }} for connections of type {{ $labels.use }} is about to expire. These connections then fail. First step: Renew the certificate now.
           runbook_url: https://dunlin.example/operating/alerts.md#dunlincertificateexpires
@@ -587,12 +589,14 @@ groups:
       - alert: DunlinCertificateExpires
         expr: |-
           min by (cluster, namespace, pod, instance, use) (dunlin_certificate_expiry_timestamp_seconds > 0) - time() < 14 * 86400
+          unless min by (cluster, namespace, pod, instance, use) (dunlin_certificate_expiry_timestamp_seconds) - time()
+            >= min by (cluster, namespace, pod, instance, use) (dunlin_certificate_lifetime_seconds) / 6
         for: 15m
         labels:
           severity: warning
         annotations:
           summary: |-
-            A certificate expires within 14 days
+            A certificate should have been renewed
           description: |-
             The certificate of {{ $labels.pod }} {{ $labels.instance }} for connections of type {{ $labels.use }} was not renewed in time. First step: Renew the certificate, and find out why that did not happen by itself.
           runbook_url: https://dunlin.example/operating/alerts.md#dunlincertificateexpires

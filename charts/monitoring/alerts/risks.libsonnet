@@ -289,9 +289,11 @@ function(config) [
     wait: 900,
     expr: |||
       min by (%(process)s, use) (dunlin_certificate_expiry_timestamp_seconds > 0) - time() < %(days)d * 86400
+      unless min by (%(process)s, use) (dunlin_certificate_expiry_timestamp_seconds) - time()
+        >= min by (%(process)s, use) (dunlin_certificate_lifetime_seconds) / %(parts)d
     |||,
-    values: { days: config.certificate_days.critical },
-    summary: 'A certificate expires within %d days' % config.certificate_days.critical,
+    values: { days: config.certificate_days.critical, parts: config.certificate_parts.critical },
+    summary: 'A certificate is about to expire',
     meaning: 'The certificate of {{ $labels.pod }} {{ $labels.instance }} for connections of type {{ $labels.use }} is about to expire. These connections then fail.',
     first: 'Renew the certificate now.',
     dashboard: 'dunlin-overview',
@@ -302,9 +304,11 @@ function(config) [
     wait: 900,
     expr: |||
       min by (%(process)s, use) (dunlin_certificate_expiry_timestamp_seconds > 0) - time() < %(days)d * 86400
+      unless min by (%(process)s, use) (dunlin_certificate_expiry_timestamp_seconds) - time()
+        >= min by (%(process)s, use) (dunlin_certificate_lifetime_seconds) / %(parts)d
     |||,
-    values: { days: config.certificate_days.warning },
-    summary: 'A certificate expires within %d days' % config.certificate_days.warning,
+    values: { days: config.certificate_days.warning, parts: config.certificate_parts.warning },
+    summary: 'A certificate should have been renewed',
     meaning: 'The certificate of {{ $labels.pod }} {{ $labels.instance }} for connections of type {{ $labels.use }} was not renewed in time.',
     first: 'Renew the certificate, and find out why that did not happen by itself.',
     dashboard: 'dunlin-overview',

@@ -178,7 +178,7 @@ function(config)
           },
           {
             title: 'Days until certificates expire',
-            about: 'DunlinCertificateExpires warns %d days before. Processes without a certificate have no line.' % config.certificate_days.warning,
+            about: 'DunlinCertificateExpires warns %d days before, or later for a certificate with a short lifetime. Processes without a certificate have no line.' % config.certificate_days.warning,
             limit_below: config.certificate_days.warning,
             unit: 'none',
             queries: [['{{use}} ' + q.each, '(min by (%s) (%s > 0) - time()) / 86400' % [std.join(', ', ['use'] + q.process), q.select('dunlin_certificate_expiry_timestamp_seconds')]]],

@@ -99,6 +99,8 @@
                  ['dunlin_owner_paused_seconds_total', { lease: 'pair' }, counter(0)],
                  ['dunlin_namespaces_differ', {}, gauge(0)],
                  ['dunlin_certificate_expiry_timestamp_seconds', { use: 'node' }, gauge(90 * 86400)],
+                 // Gateways lack it here, as those of 0.2.0 do.
+                 ['dunlin_certificate_lifetime_seconds', { use: 'node' }, gauge(90 * 86400)],
                ]
                + histogram('dunlin_replication_lag_seconds', {}, ['0.005', '0.1', '0.3'], 600)
                + histogram('dunlin_raft_fsync_duration_seconds', {}, ['0.01', '0.1', '0.5'], 10),

@@ -312,6 +312,22 @@ local never = '_x%d' % (installation.before + installation.after);
     },
   },
   {
+    name: 'a certificate of 160 hours has two days left',
+    changes: [
+      set('dunlin_certificate_expiry_timestamp_seconds', { use: 'node' }, gauge(2 * 86400)),
+      set('dunlin_certificate_lifetime_seconds', { use: 'node' }, gauge(160 * 3600)),
+    ],
+    fires: { '35': [] },
+  },
+  {
+    name: 'a certificate of 160 hours has one day left',
+    changes: [
+      set('dunlin_certificate_expiry_timestamp_seconds', { instance: 'n1' }, gauge(86400)),
+      set('dunlin_certificate_lifetime_seconds', { instance: 'n1' }, gauge(160 * 3600)),
+    ],
+    fires: { '35': ['DunlinCertificateExpires warning'] },
+  },
+  {
     name: 'there is only one node, and no certificate for clients',
     changes: [
       set('dunlin_certificate_expiry_timestamp_seconds', { use: 'client' }, gauge(0)),

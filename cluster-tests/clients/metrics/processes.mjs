@@ -39,7 +39,10 @@ test("a new cluster has what it was started with", async () => {
   assert.deepEqual(page.by("dunlin_memory_budget_bytes", ["process"]), ofEach(nodes(), () => 64 << 20));
   const [, version, commit] = `${execFileSync(process.env.DUNLIN, ["--version"])}`.match(/ (\S+) \(commit (\w+)/);
   assert.deepEqual(page.by("dunlin_build_info", ["version", "commit"]), { [`${version} ${commit}`]: all.length });
-  const expiry = (name) => Date.parse(new X509Certificate(readFileSync(`${process.env.CERTS}/${name}.crt`)).validTo) / 1000;
+  const date = (name, field) => Date.parse(new X509Certificate(readFileSync(`${process.env.CERTS}/${name}.crt`))[field]) / 1000;
+  const expiry = (name) => date(name, "validTo");
+  const lifetime = (name) => expiry(name) - date(name, "validFrom");
+  assert.deepEqual(page.by("dunlin_certificate_lifetime_seconds", ["process"]), ofEach(nodes(), lifetime));
   assert.deepEqual(page.by("dunlin_certificate_expiry_timestamp_seconds", ["process"]), ofEach(nodes(), expiry));
   await restart();
 });

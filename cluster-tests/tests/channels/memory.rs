@@ -9,6 +9,8 @@ use cluster_tests::memory::{Cgroup, check_peak};
 use cluster_tests::process::Dev;
 use cluster_tests::single::{AbsentClient, Single};
 
+use crate::observation::process_conditions::{has_subjects, status_names};
+
 const BUDGET: [&str; 2] = ["--memory-budget", "32MiB"];
 const BUDGET_MIB: usize = 32;
 /// The most resident memory with this budget.
@@ -122,5 +124,41 @@ async fn full_nodes_stay_within_their_budgets_through_a_failover() -> Result<()>
     }
     assert!(flood.accepted > 10, "{flood:?}");
     assert!(absent.resumes(&address).await?);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_stated_limit_sizes_a_server_and_a_gateway() -> Result<()> {
+    let place = Single::new()?;
+    let server = place.start("memory_limit = '384MiB'").await?;
+    let log = server.log();
+    for text in [
+        "budget_mib=128",
+        "limit_file=\"memory_limit\"",
+        "memory_mib=160",
+    ] {
+        assert!(log.contains(text), "{log}");
+    }
+    let cluster = Cluster::empty(&["n1"]).await?;
+    let mut gateway = cluster.gateway_command("g1", &[]);
+    gateway.env("DUNLIN_MEMORY_LIMIT", "0.5Gi");
+    let log = Dev::start_command(gateway).await?.log();
+    assert!(log.contains("memory_mib=480"), "{log}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_limit_that_is_lowered_while_a_server_runs_is_reported() -> Result<()> {
+    let Some(cgroup) = Cgroup::create(3_072) else {
+        cluster_tests::skipped("this machine does not let tests create cgroups");
+        return Ok(());
+    };
+    let place = Single::new()?;
+    let server = Dev::start_command(cgroup.within(&place.command("")?)).await?;
+    cgroup.set_limit(512)?;
+    let texts = ["was lowered", "sized for 3072 MiB", "now allows 512 MiB"];
+    assert!(status_names(&server.admin, &texts).await);
+    cgroup.set_limit(3_072)?;
+    has_subjects(&server.admin, "memory_limit_lowered", 0).await;
     Ok(())
 }

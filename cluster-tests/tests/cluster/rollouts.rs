@@ -3,6 +3,7 @@
 use std::ffi::OsStr;
 
 use anyhow::{Context, Result};
+use cluster_tests::client::Pusher;
 use cluster_tests::cluster::Cluster;
 use cluster_tests::nats::{Folder, free_address};
 use cluster_tests::process::{
@@ -95,7 +96,10 @@ async fn hooks_refuse_unsafe_changes_allow_repairs_and_remove_members() -> Resul
         .await;
     pods.expect("--replicas=3 --revision=B", 1, "together with fewer nodes")
         .await;
-    pods.expect("--replicas=3 --revision=A", 0, "is safe").await;
+    pods.expect("--replicas=4 --cluster=other", 1, "belong to dunlin")
+        .await;
+    pods.expect("--replicas=3 --revision=A --cluster=dunlin", 0, "is safe")
+        .await;
 
     let early = pods.remove_beyond_three(1).await?;
     assert_eq!(early.status.code(), Some(65), "{early:?}");
@@ -168,5 +172,41 @@ async fn a_cluster_of_the_earlier_version_is_checked() -> Result<()> {
     pods.cluster.kill_node("pod-0").await?;
     pods.expect("--replicas=3 --revision=B", 1, "pod-0 is not ready")
         .await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_hook_refuses_gateways_that_cannot_hold_the_present_clients() -> Result<()> {
+    let mut pods = Pods::new().await?;
+    for ordinal in 0..3 {
+        pods.start(ordinal).await?;
+    }
+    let config = "apps = [{ id = 'app-id', key = 'app-key', secret = 'app-secret' }]\n[limits]\nconnections_max = 2";
+    let names = ["web-a", "web-b", "other"];
+    pods.cluster.add_gateways_of(config, &names).await?;
+    let mut clients = Vec::new();
+    for name in names.into_iter().chain(["web-a"]) {
+        clients.push(Pusher::connect(pods.cluster.gateway(name)).await?);
+    }
+    let refusal = "3 clients are connected, but 1 gateway would have room for only 2";
+    for (change, code, words) in [
+        ("--gateways=1 --connections-max=2", 1, refusal),
+        ("--gateways=1", 1, refusal),
+        ("--gateways=1 --connections-max=3", 0, "is safe"),
+        ("--gateways=1-5", 0, "is safe"),
+        (
+            "--gateways=1-5 --connections-max=1",
+            1,
+            "at least 3 gateways",
+        ),
+        ("--gateways=5-1", 64, "a range such as"),
+    ] {
+        pods.expect(
+            &format!("--replicas=3 --deployment=web {change}"),
+            code,
+            words,
+        )
+        .await;
+    }
     Ok(())
 }

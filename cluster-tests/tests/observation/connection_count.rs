@@ -1,7 +1,7 @@
 //! `/admin/connections`, asked as the `metrics-api` scaler of KEDA asks: with a bearer token, and
 //! at any node.
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use cluster_tests::client::{Answer, EventStream, Pusher, get, request};
 use cluster_tests::cluster::Cluster;
 use cluster_tests::eventually;
@@ -59,6 +59,25 @@ async fn each_node_counts_all_connections_or_reports_an_error() -> Result<()> {
     has_three(&cluster, "n2", 2).await;
     cluster.kill_gateway("g2").await?;
     has_three(&cluster, "n1", 1).await;
+
+    // A gateway that stops has sent its clients away, so they do not count for another minute.
+    cluster.add_gateway("g3", &[]).await?;
+    cluster.ready().await;
+    let _leaving = Pusher::connect(cluster.gateway("g3")).await?;
+    // A gateway announces only a stop that comes after its first notice.
+    cluster_tests::lasts(std::time::Duration::from_secs(2)).await;
+    let counts = async |cluster: &Cluster, connections: u32, gateways: u32| {
+        let answer = ask(cluster, "n1").await.ok()?.json();
+        (answer == json!({ "connections": connections, "gateways": gateways })).then_some(())
+    };
+    eventually("the fourth client", async || counts(&cluster, 4, 2).await).await;
+    cluster
+        .gateways
+        .remove("g3")
+        .context("it runs")?
+        .terminate()
+        .await?;
+    eventually("g3 is forgotten", async || counts(&cluster, 3, 1).await).await;
 
     cluster.nats.kill();
     eventually("the node reports that it lacks the bus", async || {

@@ -1,7 +1,8 @@
 //! What `dunlin status` says about the disks, the bus, the voters and the webhooks of nodes.
 
 use std::fs;
-use std::time::Duration;
+use std::path::Path;
+use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result};
 use cluster_tests::bad_disk::BadDisk;
@@ -14,6 +15,7 @@ use cluster_tests::receiver::{Behaviour, Receiver};
 use cluster_tests::single::{AbsentClient, Single};
 use cluster_tests::traffic::Publisher;
 use cluster_tests::{PATIENCE, eventually, pace};
+use rcgen::{CertificateParams, Issuer, KeyPair};
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
 use serde_json::json;
 use tokio::net::TcpStream;
@@ -194,13 +196,30 @@ async fn status_names_a_failing_endpoint_and_counts_its_dropped_jobs() -> Result
     Ok(())
 }
 
+/// Gives a node a certificate that was issued long ago, and expires in five days.
+#[expect(clippy::disallowed_methods, reason = "shell: dates a certificate")]
+fn issue_expiring(certs: &Path, node: &str) -> Result<()> {
+    let read = |file| fs::read_to_string(certs.join(file));
+    let authority =
+        Issuer::from_ca_cert_pem(&read("ca.crt")?, KeyPair::from_pem(&read("ca.key")?)?)?;
+    let mut params = CertificateParams::new(["node.dunlin".into(), format!("{node}.node.dunlin")])?;
+    params.not_after = (SystemTime::now() + Duration::from_secs(5 * 86_400)).into();
+    let key = KeyPair::generate()?;
+    fs::write(
+        certs.join(format!("{node}.crt")),
+        params.signed_by(&key, &authority)?.pem(),
+    )?;
+    Ok(fs::write(
+        certs.join(format!("{node}.key")),
+        key.serialize_pem(),
+    )?)
+}
+
 #[tokio::test]
 async fn status_names_the_risks_of_a_cluster_and_the_loss_of_nats() -> Result<()> {
     let nodes = ["a1", "a2", "b1"];
     let mut cluster = Cluster::empty(&nodes).await?;
-    let certs = cluster.certs().display().to_string();
-    let made = run(["certs", "node", &certs, "b1", "--valid-days", "5"]).await?;
-    assert!(made.status.success(), "{made:?}");
+    issue_expiring(&cluster.certs(), "b1")?;
     for name in nodes {
         cluster
             .add_node(name, &["--zone", &name[..1], "--memory-budget", "16MiB"])

@@ -139,6 +139,42 @@ async fn a_certificate_is_renewed_while_a_websocket_stays_open() -> Result<()> {
 }
 
 #[tokio::test]
+async fn a_certificate_is_replaced_when_the_authority_suggests_it() -> Result<()> {
+    let place = Single::new()?;
+    let Some(authority) = Authority::start_suggesting(&place.clients, DAYS_90).await? else {
+        return Ok(());
+    };
+    authority.add_domain(DOMAIN).await?;
+    let mut server = start(&place, DOMAIN, &authority).await?;
+    let mut certificate = served(&place, DOMAIN, &authority).await;
+    eventually("a suggestion", async || {
+        server.log().contains("suggests a time").then_some(())
+    })
+    .await;
+    assert_eq!(authority.orders(), 1);
+
+    // Only the account that has ordered a certificate may name it as replaced.
+    let folder = place.data.join("acme");
+    for (loses_account, logged) in [(false, "replaces a certificate"), (true, "without naming")] {
+        server.terminate().await?;
+        let stored = fs::read_to_string(folder.join("certificate.pem"))?;
+        let chain = &stored[stored.find("-----BEGIN CERTIFICATE").context("a chain")?..];
+        authority.recall(chain).await?;
+        if loses_account {
+            fs::remove_file(folder.join("account.key"))?;
+        }
+        server = start(&place, DOMAIN, &authority).await?;
+        certificate = eventually_within(SETTLES, "another certificate", async || {
+            Some(served(&place, DOMAIN, &authority).await).filter(|next| *next != certificate)
+        })
+        .await;
+        assert!(server.log().contains(logged), "{}", server.log());
+    }
+    assert_eq!(authority.orders(), 3);
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_domain_without_dns_is_named_and_the_others_stay_served() -> Result<()> {
     let Some((place, authority)) = prepare(DAYS_90).await? else {
         return Ok(());

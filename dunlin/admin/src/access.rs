@@ -64,7 +64,7 @@ impl Admin {
                 token.file.display()
             ),
             (_, Some(_)) => {
-                "`dunlin token admin` adds one to the token file, without a restart".into()
+                "`dunlin token admin` adds one to the token file, without a restart; with the Helm chart, add the scope to admin.extraScopes".into()
             }
             _ if self.role == Role::Gateway => "ask a node instead".into(),
             _ => "start this process with --admin-token-file".into(),
@@ -131,7 +131,7 @@ fn refuse(cause: Cause, headers: &HeaderMap, scope: Scope) -> Response {
             "token",
             format!(
                 "send `Authorization: Bearer TOKEN`, or `{OWN_HEADER}: Bearer TOKEN` if a proxy uses that header; \
-                 `dunlin token admin` creates a token"
+                 it is the server's DUNLIN_ADMIN_TOKEN, or one that `dunlin token admin` has added to its token file"
             ),
         ),
         Cause::Scope => (

@@ -5,7 +5,7 @@
 
 use std::convert::Infallible;
 use std::pin::pin;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use access::guard;
@@ -34,7 +34,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use node::core::cluster::gateways::connections::{Connections, Missing};
+use node::core::cluster::gateways::connections::{Figures, Missing};
 use node::core::cluster::placement::requests::{PlacementRefusal, PlacementRequest};
 use node::{MemberError, PlacedShard, PlacementError};
 use proto::format::Format;
@@ -158,7 +158,7 @@ pub trait Nodes: Send + Sync {
     fn protection(&self) -> Result<(), String>;
 
     /// The clients of all gateways.
-    fn connections(&self) -> Result<Connections, Missing>;
+    fn connections(&self) -> Result<Figures, Missing>;
     /// The places of all shards.
     fn shards(&self) -> Vec<PlacedShard>;
 
@@ -409,7 +409,8 @@ async fn metrics(State(admin): State<Admin>) -> Response {
 
 /// The figure for an autoscaler.
 async fn connections(State(admin): State<Admin>) -> Response {
-    match nodes(&admin).map(Nodes::connections) {
+    let roster = admin.roster.lock().unwrap_or_else(PoisonError::into_inner);
+    match nodes(&admin).map(|nodes| nodes.connections()?.sum(&|gateway| roster.stops(gateway))) {
         Ok(Ok(sum)) => Json(sum).into_response(),
         Ok(Err(missing)) => problem(StatusCode::SERVICE_UNAVAILABLE, missing.to_string()),
         Err(problem) => *problem,

@@ -224,6 +224,7 @@ impl Reporter {
                 clients: reading.clients as u32,
                 delivered: reading.delivered,
                 delay: durations(&reading.delay),
+                refused_full: reading.refused_full,
                 troubles: ClientProblems {
                     slow_clients: reading.slow_clients as u32,
                     limited: reading.limited as u32,

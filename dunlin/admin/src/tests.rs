@@ -176,7 +176,7 @@ fn admin(ready: Result<(), String>) -> Admin {
 }
 
 impl Nodes for Cluster {
-    fn connections(&self) -> Result<Connections, Missing> {
+    fn connections(&self) -> Result<Figures, Missing> {
         Err(Missing::All)
     }
 

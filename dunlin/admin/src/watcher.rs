@@ -149,9 +149,7 @@ async fn collect(admin: &Admin) {
 async fn show(admin: &Admin) {
     let known = NodeAnswers::ask(admin).await;
     let all_are_heard = async {
-        while known.compute(admin, |seen| {
-            seen.has_bus && !seen.without_current_vitals().is_empty()
-        }) {
+        while known.compute(admin, |seen| seen.has_bus && !seen.has_all_vitals()) {
             sleep(POLL).await;
         }
     };

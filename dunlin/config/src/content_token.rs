@@ -38,7 +38,7 @@ impl ContentToken {
             name: String::new(),
             scopes: vec![Scope::ContentRead],
         };
-        let tokens = Tokens::only(&token, holder);
+        let tokens = Tokens::only(token.expose(), holder);
         Ok(Self { file, tokens })
     }
 

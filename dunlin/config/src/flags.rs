@@ -61,11 +61,11 @@ impl<C: Config> Flags<C> {
             command.get_arguments().any(|flag| flag.get_id() == id)
         };
         let mut file = File::read(self.file()?.as_deref(), &has_flag)?;
-        file.memory_limit = crate::memory::read_limit();
         for group in C::groups(&mut file) {
             let overruled = group.override_with_flags(&self.matches);
             overruled.map_err(|error| Exit::Usage.with(error))?;
         }
+        file.memory_limit = crate::memory::read_limit(file.server.memory_limit);
         if let Some(Err(error)) = &file.bus.bus {
             return Err(Exit::Usage.because(format!("--bus: {error}")));
         }

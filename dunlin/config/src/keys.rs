@@ -34,7 +34,7 @@ pub(crate) struct ServerKeys {
     pub config: Option<PathBuf>,
     /// Address for health checks, metrics and administration [default: 127.0.0.1:9601; of a node 127.0.0.1:9611].
     ///
-    /// A port alone means this port on 127.0.0.1. Any address that is not a loopback address needs `admin_token_file`.
+    /// A port alone means this port on 127.0.0.1. Any address that is not a loopback address needs `admin_token_file`, or else one token in the variable `DUNLIN_ADMIN_TOKEN`, which then has all scopes.
     #[arg(long, env = "DUNLIN_ADMIN", value_name = "IP:PORT", value_parser = values::by(admin_address))]
     #[serde(deserialize_with = "written::admin")]
     #[schemars(with = "Option<String>")]
@@ -69,6 +69,12 @@ pub(crate) struct ServerKeys {
     #[arg(long, env = "DUNLIN_WORKERS", value_name = "N", value_parser = values::within(values::count::<u8>, 0..=64))]
     #[serde(deserialize_with = "written::count")]
     pub workers: Option<u8>,
+    /// Memory that this process may use, if it cannot see that limit, as in a task of ECS [default: not set].
+    ///
+    /// The memory limit is the lowest of this setting, the limits of the cgroup, and the memory of the machine. The budget of a node and the limits of a gateway are derived from it at the start.
+    #[arg(long, env = "DUNLIN_MEMORY_LIMIT", value_name = "BYTES", value_parser = values::by(config_core::memory::parse_budget))]
+    #[serde(deserialize_with = "written::memory_budget")]
+    pub memory_limit: Option<usize>,
     /// Serve Mastodon's streaming API instead of apps [default: false].
     ///
     /// Mastodon's variables set Redis, PostgreSQL and the address for clients. `dunlin mastodon` implies this, and has the other settings of `dunlin dev`. In a cluster, all nodes need this too. See docs/migrate/mastodon.md.
@@ -215,6 +221,8 @@ pub(crate) struct AcmeKeys {
     #[schemars(with = "Vec<String>")]
     pub(crate) acme: Vec<List<Domain>>,
     /// E-mail address at which the certificate authority can reach you [default: not set].
+    ///
+    /// Let's Encrypt does not keep it, and sends no warning before a certificate expires. `dunlin status` and the alerts do.
     #[arg(long, env = "DUNLIN_ACME_EMAIL", value_name = "ADDRESS", value_parser = values::text::<Email>())]
     #[serde(deserialize_with = "written::optional")]
     #[schemars(with = "Option<String>")]
@@ -368,7 +376,7 @@ pub(crate) struct StorageKeys {
 pub(crate) struct MemoryKeys {
     /// Memory for channels and their history, at least 16MiB; 0 means no budget [default: a third of the memory limit, at most 1GiB without a cgroup limit; of a node half].
     ///
-    /// The memory limit is that of the cgroup, or the memory of the machine. Beyond the budget, history is evicted, and then requests are refused with `overloaded`.
+    /// `memory_limit` explains that limit. Beyond the budget, history is evicted, and then requests are refused with `overloaded`.
     #[arg(long, env = "DUNLIN_MEMORY_BUDGET", value_name = "BYTES", value_parser = values::by(config_core::memory::parse_budget))]
     #[serde(deserialize_with = "written::memory_budget")]
     pub(crate) memory_budget: Option<usize>,

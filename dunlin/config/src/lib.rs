@@ -89,11 +89,19 @@ pub struct Server {
     pub admin: SocketAddr,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub admin_token_file: Option<PathBuf>,
+    /// The only token of an admin address that other machines can reach, if there is no token file.
+    #[serde(skip)]
+    pub admin_token: Option<Secret>,
     #[schemars(with = "Vec<String>")]
     pub admin_hosts: Vec<host_name::HostName>,
     #[schemars(with = "String")]
     pub log: LogFormat,
     pub metrics_sum_shards: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub memory_limit: Option<usize>,
+    /// The bytes of memory that the budget and the limits of this process assume.
+    #[serde(skip)]
+    pub sized_for: Option<usize>,
     pub mastodon: bool,
     #[serde(skip)]
     pub instance: Option<mastodon::Instance>,
@@ -247,18 +255,17 @@ impl Server {
             .is_some_and(|address| address.port() == port);
         let default = SocketAddr::from((Ipv4Addr::LOCALHOST, port + u16::from(is_taken)));
         let admin = file.server.admin.unwrap_or(default);
-        if file.server.admin_token_file.is_none() && !admin.ip().is_loopback() {
-            return Err(format!(
-                "other machines can reach the admin address {admin}, so it needs tokens. Create one with `dunlin token admin --scope cluster:admin,metrics:read --file FILE` \
-                 and set --admin-token-file to the file, or use a loopback address",
-            ));
-        }
+        // The tools read the same variable, so it must not change who may use any other address.
+        let admin_token = (file.server.admin_token_file.is_none() && !admin.ip().is_loopback())
+            .then(|| tokens::only_token(admin, environment::admin_token()))
+            .transpose()?;
         let mastodon = file.server.mastodon.unwrap_or_default();
         Ok(Self {
             mastodon,
             instance: mastodon.then(mastodon::Instance::read).transpose()?,
             admin,
             admin_token_file: file.server.admin_token_file.clone(),
+            admin_token,
             admin_hosts: file
                 .server
                 .admin_hosts
@@ -267,6 +274,8 @@ impl Server {
                 .collect(),
             log: file.server.log.unwrap_or_default(),
             metrics_sum_shards: file.server.metrics_sum_shards.unwrap_or_default(),
+            memory_limit: file.server.memory_limit,
+            sized_for: file.memory_limit.as_ref().map(|limit| limit.bytes),
         })
     }
 }
@@ -708,12 +717,16 @@ impl Node {
                 quic_advertise.map_or_else(|| quic.to_string(), |address| address.to_string()),
             ));
         }
+        let memory = Memory::of_node(file);
         Ok(Self {
             name,
             bus: Bus::from_file(file)?,
-            server: Server::from_file(file, 9611)?,
+            server: Server {
+                sized_for: memory.sized_for(),
+                ..Server::from_file(file, 9611)?
+            },
             storage,
-            memory: Memory::of_node(file),
+            memory,
             disk_wait_s: file.node.disk_wait_s.unwrap_or(600),
             quic,
             quic_advertise,

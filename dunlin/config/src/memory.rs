@@ -10,18 +10,21 @@ use super::file::File;
 
 const MIB: usize = 1_024 * 1_024;
 
-/// Reads the limit from the files of the kernel.
-pub fn read_limit() -> Option<Limit> {
-    memory::limit(|path| match std::fs::read(path) {
-        Ok(bytes) => Some(String::from_utf8_lossy(&bytes).into_owned()),
-        // systemd's `ProcSubset=pid` hides this file.
-        Err(_) if path.as_os_str() == memory::MEMINFO => {
-            let machine = rustix::system::sysinfo();
-            let bytes = machine.totalram as usize * machine.mem_unit as usize;
-            Some(format!("MemTotal: {} kB", bytes / 1_024))
-        }
-        Err(_) => None,
-    })
+/// Reads the limit from the files of the kernel. `stated` is the setting `memory_limit`.
+pub fn read_limit(stated: Option<usize>) -> Option<Limit> {
+    memory::limit(
+        stated.filter(|bytes| *bytes > 0),
+        |path| match std::fs::read(path) {
+            Ok(bytes) => Some(String::from_utf8_lossy(&bytes).into_owned()),
+            // systemd's `ProcSubset=pid` hides this file.
+            Err(_) if path.as_os_str() == memory::MEMINFO => {
+                let machine = rustix::system::sysinfo();
+                let bytes = machine.totalram as usize * machine.mem_unit as usize;
+                Some(format!("MemTotal: {} kB", bytes / 1_024))
+            }
+            Err(_) => None,
+        },
+    )
 }
 
 /// Settings of servers with channels.
@@ -64,6 +67,12 @@ impl Memory {
     /// The budget in bytes. `None`: the node has no budget.
     pub fn budget(&self) -> Option<usize> {
         Some(self.memory_budget).filter(|bytes| *bytes > 0)
+    }
+
+    /// The memory that a node in a process of its own is sized for.
+    pub(super) fn sized_for(&self) -> Option<usize> {
+        let needed = self.budget()?.saturating_mul(3) / 2;
+        Some(needed.min(self.limit.as_ref()?.bytes))
     }
 
     /// The limits of a gateway in the same process.

@@ -2,12 +2,15 @@
 //! token, its scopes and a name; `#` starts a comment. The file does not contain the
 //! tokens, so reading it gives no access. It is read again when it changes.
 //!
-//! In place of the hash, `env:NAME` or `file:PATH` says where the token itself is.
+//! In place of the hash, `env:NAME` or `file:PATH` says where the token itself is. A process without
+//! a file can take one token from its environment.
 
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use clap::ValueEnum;
+use proto::app::Secret;
 use proto_bus::conditions::{self, of_processes::TOKEN_FILE_REJECTED};
 use sha2::{Digest, Sha256};
 
@@ -49,6 +52,26 @@ impl Scope {
 
 /// Prefix of all tokens.
 const PREFIX: &str = "dunlin_";
+
+/// The fewest characters of the token in `DUNLIN_ADMIN_TOKEN`. Nothing limits the attempts to guess it.
+const ONLY_TOKEN_MIN: usize = 16;
+
+/// Checks the token of an address that other machines can reach, in a process without a token file.
+pub(crate) fn only_token(admin: SocketAddr, token: Option<Secret>) -> Result<Secret, String> {
+    let Some(token) = token else {
+        return Err(format!(
+            "other machines can reach the admin address {admin}, so it needs tokens. Set DUNLIN_ADMIN_TOKEN to one, such as the output of `openssl rand -hex 24`. \
+             For several, run `dunlin token admin --scope cluster:admin,metrics:read --file FILE` and set --admin-token-file to the file. Or use a loopback address",
+        ));
+    };
+    let text = token.expose();
+    if text.len() < ONLY_TOKEN_MIN || !text.chars().all(|c| c.is_ascii_graphic()) {
+        return Err(format!(
+            "DUNLIN_ADMIN_TOKEN: expected at least {ONLY_TOKEN_MIN} characters of ASCII without spaces, such as the output of `openssl rand -hex 24`"
+        ));
+    }
+    Ok(token)
+}
 
 /// A new token.
 pub struct Token(String);
@@ -263,8 +286,17 @@ fn parse(text: &str) -> Result<Vec<HashedToken>, (usize, String)> {
 }
 
 impl Tokens {
-    pub(crate) fn only(token: &Token, holder: Holder) -> Self {
-        let known = RwLock::new(vec![(hash(token.expose()), holder)]);
+    /// One token with all scopes.
+    pub fn of_operator(token: &Secret) -> Self {
+        let holder = Holder {
+            name: "admin".into(),
+            scopes: Scope::value_variants().to_vec(),
+        };
+        Self::only(token.expose(), holder)
+    }
+
+    pub(crate) fn only(token: &str, holder: Holder) -> Self {
+        let known = RwLock::new(vec![(hash(token), holder)]);
         Self { known }
     }
 

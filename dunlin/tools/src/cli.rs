@@ -2,6 +2,11 @@
 
 use clap::Args;
 
+#[expect(
+    clippy::disallowed_methods,
+    reason = "shell: checks nodes at intervals, with a task for each connection"
+)]
+pub mod admin_proxy;
 pub mod apps;
 mod backend;
 pub mod certs;

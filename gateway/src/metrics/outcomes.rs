@@ -19,6 +19,8 @@ pub struct Outcomes {
     pub(super) plain_slow: AtomicU64,
     /// Such clients that the gateway has disconnected for a reason of its own.
     pub(super) plain_interrupted: AtomicU64,
+    /// Clients that were refused because the gateway or their app was full.
+    pub(super) refused_full: AtomicU64,
 }
 
 impl Outcomes {
@@ -33,6 +35,10 @@ impl Outcomes {
 
     pub(crate) fn count_plain(&self) {
         self.plain.fetch_add(1, Relaxed);
+    }
+
+    pub(crate) fn count_refused_full(&self) {
+        self.refused_full.fetch_add(1, Relaxed);
     }
 
     pub(crate) fn count_interrupted(&self) {

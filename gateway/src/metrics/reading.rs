@@ -22,6 +22,8 @@ pub struct Reading {
     pub plain_slow: u64,
     /// Such clients that the gateway has disconnected for a reason of its own.
     pub plain_interrupted: u64,
+    /// Clients that were refused because the gateway or their app was full.
+    pub refused_full: u64,
     /// Times that the cluster had declared the gateway dead.
     pub rebirths: u64,
     /// Publications that were written to clients.
@@ -69,6 +71,7 @@ impl Metrics {
             plain: self.outcomes.plain.load(Relaxed),
             plain_slow: self.outcomes.plain_slow.load(Relaxed),
             plain_interrupted: self.outcomes.plain_interrupted.load(Relaxed),
+            refused_full: self.outcomes.refused_full.load(Relaxed),
             rebirths: self.mesh.declared_gone.get(),
             delivered: self.delivery.delivered.get(),
             waiting_bytes: self.delivery.outbox_bytes.get().max(0) as u64,

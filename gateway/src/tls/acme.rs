@@ -7,6 +7,7 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use instant_acme::CertificateIdentifier;
 use proto::condition::Kind;
 use proto::time::{Timestamp, UnixTime};
 use proto_bus::conditions;
@@ -21,6 +22,7 @@ use crate::core::acme::{Health, Schedule, Scope};
 use crate::metrics::Metrics;
 
 mod client;
+mod inquiry;
 mod order;
 mod store;
 
@@ -69,6 +71,8 @@ pub(super) struct Renewer {
     account: AccountKey,
     store: Store,
     schedule: Schedule,
+    /// Of the stored certificate.
+    identifier: Option<CertificateIdentifier<'static>>,
 }
 
 impl Renewer {
@@ -82,9 +86,10 @@ impl Renewer {
         let mut store = Store::new(config.folder.clone());
         let stored = store.certificate().map(|issued| {
             certificates.replace(issued.key);
-            issued.certificate
+            (issued.certificate, issued.identifier)
         });
-        let schedule = Schedule::new(config.scope.clone(), stored);
+        let (stored, identifier) = stored.unzip();
+        let schedule = Schedule::new(config.scope.clone(), stored, proto::random::number());
         let account = store.account();
         if schedule.health(UnixTime::now()) != Health::Fine {
             store.write_now(&account).map_err(|why| Error::Store {
@@ -104,12 +109,14 @@ impl Renewer {
             account,
             store,
             schedule,
+            identifier: identifier.flatten(),
         })
     }
 
     /// Never returns.
     pub(super) async fn run(&self, certificates: &Certificates, metrics: &Metrics) {
         let (mut schedule, mut store) = (self.schedule.clone(), self.store.clone());
+        let mut identifier = self.identifier.clone();
         let [renewed, _] = metrics.certificate_reloads();
         loop {
             store.flush().await;
@@ -117,25 +124,58 @@ impl Renewer {
             report(schedule.health(UnixTime::now()), conditions::raise);
             let wait = schedule.wait(Timestamp::now(), UnixTime::now());
             if !wait.is_zero() {
-                tokio::time::sleep(wait.min(REVIEW_EVERY)).await;
+                match &identifier {
+                    Some(identifier) if schedule.is_inquiry_due(Timestamp::now()) => {
+                        self.inquire(&mut schedule, identifier).await;
+                    }
+                    _ => tokio::time::sleep(wait.min(REVIEW_EVERY)).await,
+                }
                 continue;
             }
-            match order::place(&self.config, &self.client, &self.account, certificates).await {
+            let replaced = identifier.as_ref().filter(|_| schedule.replaces());
+            match order::place(
+                &self.config,
+                &self.client,
+                &self.account,
+                replaced,
+                certificates,
+            )
+            .await
+            {
                 Ok(issued) => {
                     // First, so that a server that is seen with a certificate also restarts with it.
                     store.keep(&issued);
                     store.flush().await;
                     certificates.replace(issued.key);
                     schedule.issued(Timestamp::now(), issued.certificate);
+                    identifier = issued.identifier;
                     renewed.inc();
                     let wait = schedule.wait(Timestamp::now(), UnixTime::now());
                     let renewal_in_hours = wait.as_secs() / 3_600;
                     tracing::info!(renewal_in_hours, "received a certificate");
                 }
                 Err(failure) => {
-                    schedule.failed(Timestamp::now(), &failure, self.port);
+                    schedule.failed(Timestamp::now(), UnixTime::now(), &failure, self.port);
                     report(schedule.health(UnixTime::now()), conditions::raise_again);
                 }
+            }
+        }
+    }
+
+    /// Asks for the time of the renewal. A failure is no condition: the certificate is still renewed in time.
+    async fn inquire(&self, schedule: &mut Schedule, identifier: &CertificateIdentifier<'_>) {
+        match inquiry::ask(&self.client, &self.config.scope.directory, identifier).await {
+            Ok(suggestion) => {
+                schedule.answered(Timestamp::now(), suggestion);
+                if suggestion.is_some() {
+                    let wait = schedule.wait(Timestamp::now(), UnixTime::now());
+                    let renewal_in_hours = wait.as_secs() / 3_600;
+                    tracing::info!(renewal_in_hours, "the authority suggests a time of renewal");
+                }
+            }
+            Err(error) => {
+                schedule.inquiry_failed(Timestamp::now());
+                tracing::warn!(%error, "could not ask the authority when to renew the certificate; trying again in an hour");
             }
         }
     }

@@ -17,8 +17,6 @@ use crate::peers::tls::{self, Tls};
 
 /// How often the expiry is checked.
 const CHECK: Duration = Duration::from_secs(60);
-/// An expiry within this number of days is a condition, as for the alert.
-const EXPIRES_SOON_DAYS: u64 = 14;
 
 /// The certificates of a node.
 pub(super) struct Certificates {
@@ -26,6 +24,8 @@ pub(super) struct Certificates {
     name: NodeId,
     files: WatchedFiles,
     metrics: Arc<ClusterMetrics>,
+    /// Of the certificate in use.
+    expires: Option<proto_bus::pem::Expiry>,
 }
 
 impl Certificates {
@@ -35,20 +35,25 @@ impl Certificates {
         name: NodeId,
         metrics: Arc<ClusterMetrics>,
     ) -> Result<(Self, Tls), tls::Error> {
-        let certificates = Self {
+        let mut certificates = Self {
             files: WatchedFiles::new(tls::files(&directory, &name)),
             directory,
             name,
             metrics,
+            expires: None,
         };
         let tls = certificates.read()?;
         Ok((certificates, tls))
     }
 
-    fn read(&self) -> Result<Tls, tls::Error> {
+    fn read(&mut self) -> Result<Tls, tls::Error> {
         let tls = Tls::load(&self.directory, &self.name)?;
-        let expires = tls.expires.map_or(0, |at| at.secs() as i64);
-        self.metrics.certificate_expiry.set(expires);
+        self.expires = tls.expires;
+        let (at, lifetime) = (tls.expires).map_or((0, 0), |expiry| {
+            (expiry.at.secs(), expiry.lifetime.as_secs())
+        });
+        self.metrics.certificate_expiry.set(at as i64);
+        self.metrics.certificate_lifetime.set(lifetime as i64);
         Ok(tls)
     }
 
@@ -87,14 +92,13 @@ impl Certificates {
 
     /// When the certificate in use expires, if that is soon.
     fn expiry(&self) -> Option<String> {
-        let expires =
-            Some(self.metrics.certificate_expiry.get() as u64).filter(|secs| *secs > 0)?;
-        let name = &self.name;
-        let Some(left) = expires.checked_sub(UnixTime::now().secs()) else {
+        let (name, now) = (&self.name, UnixTime::now());
+        let expires = self.expires.filter(|expiry| expiry.is_near(now))?;
+        let Some(left) = expires.at.secs().checked_sub(now.secs()) else {
             return Some(format!("that of {name} has expired"));
         };
         let days = left / 86_400 + 1;
         let unit = if days == 1 { "day" } else { "days" };
-        (days <= EXPIRES_SOON_DAYS).then(|| format!("that of {name} expires within {days} {unit}"))
+        Some(format!("that of {name} expires within {days} {unit}"))
     }
 }

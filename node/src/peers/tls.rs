@@ -9,7 +9,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use proto::id::NodeId;
-use proto::time::UnixTime;
 use proto_bus::pem::{Contents, Identity, expiry};
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use rustls::client::WebPkiServerVerifier;
@@ -53,7 +52,7 @@ pub(crate) struct Tls {
     pub(crate) client: quinn::ClientConfig,
     pub(crate) server: quinn::ServerConfig,
     /// When the node's certificate expires.
-    pub(crate) expires: Option<UnixTime>,
+    pub(crate) expires: Option<proto_bus::pem::Expiry>,
 }
 
 /// The authorities, of which there may be several in the file.

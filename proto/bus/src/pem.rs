@@ -5,6 +5,8 @@
 //! these work. If something is missing, the error names what the file has instead. No
 //! message repeats any part of a key.
 
+use std::time::Duration;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use rustls::crypto::ring::default_provider;
@@ -19,7 +21,7 @@ use proto::time::UnixTime;
 
 /// The beginning of a block.
 const BEGIN: &str = "-----BEGIN ";
-/// The days before its expiry at which a certificate needs attention, as in the alert.
+/// The days before its expiry at which a long-lived certificate needs attention, as in the alert.
 pub const RENEW_DAYS: u64 = 14;
 
 /// The certificates and keys of a file, in the order of the file.
@@ -284,34 +286,71 @@ pub fn validity_problem(certificate: &CertificateDer<'_>, now: UnixTime) -> Opti
     early.then(|| format!("it is not valid before {}", validity.not_before))
 }
 
-/// When a certificate or one of its intermediate certificates expires.
-pub fn expiry(chain: &[CertificateDer<'_>]) -> Option<UnixTime> {
+/// When a certificate expires, and for how long it was issued.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Expiry {
+    /// The end of its lifetime.
+    pub at: UnixTime,
+    /// The time from its beginning to its end.
+    pub lifetime: Duration,
+}
+
+impl Expiry {
+    /// Whether the certificate should have been renewed: less than [`RENEW_DAYS`] are left, and less
+    /// than a sixth of its lifetime. Authorities renew short certificates later than those days.
+    pub fn is_near(self, now: UnixTime) -> bool {
+        let days = Duration::from_secs(RENEW_DAYS * 86_400);
+        self.at.since(now) < days.min(self.lifetime / 6)
+    }
+}
+
+/// The expiry of a certificate, or that of one of its intermediate certificates if it is earlier.
+pub fn expiry(chain: &[CertificateDer<'_>]) -> Option<Expiry> {
     let expiry = |certificate: &CertificateDer<'_>| {
         let (_, parsed) = parse_x509_certificate(certificate).ok()?;
-        let secs = u64::try_from(parsed.validity().not_after.timestamp()).ok()?;
-        Some(UnixTime(secs.saturating_mul(1_000_000)))
+        let validity = parsed.validity();
+        let at = unix_time(validity.not_after.timestamp());
+        let lifetime = at.since(unix_time(validity.not_before.timestamp()));
+        Some(Expiry { at, lifetime })
     };
     chain.iter().filter_map(expiry).min()
 }
 
-/// Why a chain has to be renewed: it has expired, or expires within [`RENEW_DAYS`].
+/// A time of a certificate or an authority, from its seconds. One before 1970 counts as 1970.
+pub fn unix_time(secs: i64) -> UnixTime {
+    UnixTime(
+        u64::try_from(secs)
+            .unwrap_or_default()
+            .saturating_mul(1_000_000),
+    )
+}
+
+/// Why a chain has to be renewed: it has expired, or its expiry [is near](Expiry::is_near).
 pub fn renewal_due(chain: &[CertificateDer<'_>], now: UnixTime) -> Option<String> {
-    let hours = expiry(chain)?.since(now).as_secs() / 3_600;
+    let expiry = expiry(chain)?;
     let untimely = chain
         .iter()
         .find_map(|certificate| validity_problem(certificate, now));
-    untimely.or_else(|| match hours / 24 {
-        0..2 => Some(format!("it expires in {hours} h")),
-        days @ 2..RENEW_DAYS => Some(format!("it expires in {days} days")),
-        _ => None,
+    untimely.or_else(|| {
+        expiry
+            .is_near(now)
+            .then(|| match expiry.at.since(now).as_secs() / 3_600 {
+                hours @ 0..48 => format!("it expires in {hours} h"),
+                hours => format!("it expires in {} days", hours / 24),
+            })
     })
 }
 
-/// The metric with the [`expiry`] of a certificate in seconds, and its description. Gateways and
-/// nodes have it, and differ in its label `use`: `client` or `node`.
+/// The metric with the time of an [`Expiry`] in seconds, and its description. Gateways and nodes have
+/// it, and differ in its label `use`: `client` or `node`.
 pub const EXPIRY_METRIC: (&str, &str) = (
     "dunlin_certificate_expiry_timestamp_seconds",
     "When the certificate expires that this process currently uses, in seconds since 1970, by use: for `client` connections, or between nodes (`node`).",
+);
+/// The metric with the lifetime of an [`Expiry`], which has the labels of [`EXPIRY_METRIC`].
+pub const LIFETIME_METRIC: (&str, &str) = (
+    "dunlin_certificate_lifetime_seconds",
+    "For how long the certificate was issued that this process currently uses, by use.",
 );
 
 #[cfg(test)]

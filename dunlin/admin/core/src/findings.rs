@@ -11,6 +11,7 @@ use proto::condition::{Depth, Impact};
 use proto::inspection::EventKind;
 use serde::{Deserialize, Serialize};
 
+use crate::journal::Entry;
 use crate::problems::Problem;
 use crate::seen::{ClusterView, Members, is_stalled};
 use crate::words::{ago, names_or_count, omitted_names};
@@ -285,6 +286,18 @@ fn headline(seen: &ClusterView<'_>, answers: &[Answer; 4], problems: &[Problem])
     };
     // A single server can never be restarted without a pause, which is no news.
     let is_alone = seen.members.is_ok_and(|members| members.nodes.len() == 1);
+    let planned = || {
+        let members = seen.members.ok().filter(|_| restart.state != State::Bad)?;
+        match members.names(|node| seen.restarts(node)) {
+            names if names.is_empty() => seen
+                .handover(members)
+                .filter(|_| restart.state == State::Wait),
+            names => Some(format!(
+                "{} Other nodes serve all shards.",
+                serving::restart_of(&names)
+            )),
+        }
+    };
     let lost_gateways = || {
         let (names, ago) = gateways::missing(seen, NEWS)?;
         Some(format!(
@@ -296,6 +309,7 @@ fn headline(seen: &ClusterView<'_>, answers: &[Answer; 4], problems: &[Problem])
         .or_else(|| bad(missed))
         .or_else(slow_or_dead)
         .or_else(|| Some(problems.first()?.headline.clone()))
+        .or_else(planned)
         .or_else(|| not_good(restart).filter(|_| !is_alone))
         .or_else(|| not_good(missed))
         .or_else(|| not_good(slow))
@@ -306,14 +320,21 @@ fn headline(seen: &ClusterView<'_>, answers: &[Answer; 4], problems: &[Problem])
 /// The node that has died lately and is not back, or the nodes that do not respond.
 fn dead_nodes(seen: &ClusterView<'_>) -> Option<String> {
     let members = seen.members.ok()?;
-    let silent = seen.silent(members);
+    let silent = members.names(|node| !seen.responds(node) && !seen.restarts(node));
     let without_shards = members.names(|node| node.shards == 0 && !is_stalled(node));
     let recent = seen
         .journal
         .iter()
         .rev()
         .take_while(|entry| seen.now.since(entry.at) < NEWS);
-    let mut failures = recent.filter(|entry| entry.is(EventKind::FailedOver));
+    // A node that has stopped as planned since then had recovered.
+    let has_stopped_since = |failure: &Entry| {
+        let mut later = recent.clone().take_while(|entry| entry.at > failure.at);
+        later.any(|entry| entry.is(EventKind::Drains) && entry.subject() == failure.subject())
+    };
+    let mut failures = recent
+        .clone()
+        .filter(|entry| entry.is(EventKind::FailedOver) && !has_stopped_since(entry));
     if let Some(failure) = failures.find(|entry| without_shards.contains(&entry.subject())) {
         let (name, ago) = (failure.subject(), ago(seen.now, failure.at));
         return Some(format!(

@@ -304,6 +304,10 @@ pub struct GatewayVitals {
     /// `None` from a release that does not report it.
     pub clients_max: Option<u32>,
     pub is_full: bool,
+    /// When it has refused clients for lack of room in the last hour: the seconds since the beginning
+    /// and since the end of each period.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub full_periods: Vec<(u32, u32)>,
     /// Requests that have failed by the cluster's fault.
     pub failed: u64,
     /// Requests that were wrong, or exceeded a limit.

@@ -234,6 +234,8 @@ pub struct GatewayTotals {
     pub clients: u32,
     pub delivered: u64,
     pub delay: Durations,
+    /// Clients that were refused because the gateway or their app was full.
+    pub refused_full: u64,
     /// These may wrap around.
     pub troubles: ClientProblems,
 }
@@ -246,6 +248,9 @@ pub struct GatewayMeter {
     troubles: Window<ClientProblems>,
     an_hour_ago: ClientProblems,
     at_last_point: ClientProblems,
+    refused_full: u64,
+    /// The first and the last refusal of each period. Periods are at least a minute apart.
+    full_periods: VecDeque<(Timestamp, Timestamp)>,
     point_at: Option<Timestamp>,
 }
 
@@ -276,6 +281,23 @@ impl GatewayMeter {
             self.an_hour_ago = *self.troubles.add_within(HOUR, now, totals.troubles).0;
         }
         vitals.last_hour = totals.troubles.since(self.an_hour_ago);
+        self.measure_refusals(now, totals.refused_full);
+    }
+
+    fn measure_refusals(&mut self, now: Timestamp, total: u64) {
+        let periods = &mut self.full_periods;
+        if std::mem::replace(&mut self.refused_full, total) != total {
+            match periods.back_mut() {
+                Some((_, last)) if now.since(*last) < MINUTE => *last = now,
+                _ => periods.push_back((now, now)),
+            }
+        }
+        periods.retain(|(_, last)| now.since(*last) < HOUR);
+        let age_s = |at: &Timestamp| now.since(*at).as_secs() as u32;
+        let ages = periods
+            .iter()
+            .map(|(first, last)| (age_s(first), age_s(last)));
+        self.vitals.full_periods = ages.collect();
     }
 }
 

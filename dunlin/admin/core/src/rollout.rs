@@ -22,6 +22,8 @@ pub struct PlannedPods<'a> {
     pub replicas: u32,
     /// Nodes with another revision are restarted. `None`: no node is.
     pub revision: Option<&'a str>,
+    /// The name of the cluster. `None`: it is not checked.
+    pub cluster: Option<&'a str>,
 }
 
 /// A node that answers.
@@ -29,6 +31,8 @@ pub struct PlannedPods<'a> {
 pub struct Pod {
     /// Empty if it reports none.
     pub revision: String,
+    /// The name of its cluster; empty if it reports none.
+    pub cluster: String,
     /// Whether it has the bus and a leader.
     pub serves: bool,
     /// Why Kubernetes does not count it as ready.
@@ -64,6 +68,7 @@ impl PlannedPods<'_> {
         if members.is_empty() {
             return Ok(());
         }
+        self.check_name(pods)?;
         let voters = members.iter().filter(|node| node.role.votes());
         let voters: Vec<&Node> = voters.collect();
         self.check_majority(pods, &voters)?;
@@ -94,6 +99,19 @@ impl PlannedPods<'_> {
         }
         self.check_lower(pods, *replaced)?;
         self.check_dropped_votes(&voters)
+    }
+
+    /// A node does not open the data directory of another cluster.
+    fn check_name(&self, pods: &Pods) -> Result<(), String> {
+        let mut present = pods.values().map(|pod| pod.cluster.as_str());
+        let other = self
+            .cluster
+            .and_then(|new| Some((new, present.find(|old| !old.is_empty() && *old != new)?)));
+        other.map_or(Ok(()), |(new, old)| {
+            Err(format!(
+                "the cluster would be called {new}, but the volumes of its nodes belong to {old}, so no node would start. Keep the name, or install again with empty volumes"
+            ))
+        })
     }
 
     fn check_majority(&self, pods: &Pods, voters: &[&Node]) -> Result<(), String> {

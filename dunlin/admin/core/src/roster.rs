@@ -56,6 +56,11 @@ impl Roster {
         news
     }
 
+    /// Whether the last notice of a gateway has announced its stop.
+    pub fn stops(&self, gateway: &GatewayId) -> bool {
+        self.0.get(gateway).is_some_and(|(last, _)| last.stops)
+    }
+
     /// The cluster has declared a gateway dead. Returns the event, unless there is one already.
     pub fn declare_dead(&mut self, gone: GatewayRef) -> Option<EventDetails> {
         let Some((last, has_ended)) = self.0.get_mut(&gone.id) else {

@@ -73,22 +73,14 @@ impl ClusterView<'_> {
         members.names(|node| !self.responds(node))
     }
 
-    /// The gateways without current vitals.
-    pub(crate) fn gateways_without_vitals<'m>(&self, members: &'m Members) -> Vec<&'m str> {
-        let names = members.gateways.iter().map(|gateway| &gateway.name);
-        let unheard = names.filter(|name| self.board.gateway(name).is_none());
-        unheard.map(|name| name.as_str()).collect()
-    }
-
-    /// The living processes without current vitals.
-    pub fn without_current_vitals(&self) -> Vec<&str> {
+    /// Whether all living processes have current vitals.
+    pub fn has_all_vitals(&self) -> bool {
         let Ok(members) = self.members else {
-            return Vec::new();
+            return true;
         };
-        let mut names =
-            members.names(|node| self.responds(node) && self.board.node(&node.name).is_none());
-        names.extend(self.gateways_without_vitals(members));
-        names
+        let (mut nodes, mut gateways) = (members.nodes.iter(), members.gateways.iter());
+        nodes.all(|node| !self.responds(node) || self.board.node(&node.name).is_some())
+            && gateways.all(|gateway| self.board.gateway(&gateway.name).is_some())
     }
 }
 

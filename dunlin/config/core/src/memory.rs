@@ -1,8 +1,8 @@
 //! The memory limit of a process, and how a node and a gateway divide it.
 //!
-//! The limit is the lowest of the machine's memory and the limits of the process's cgroup and its
-//! ancestors. A container sees only a part of the hierarchy, so the path of the cgroup is resolved
-//! against the root of each mount.
+//! The limit is the lowest of the setting `memory_limit`, the machine's memory, and the limits of
+//! the process's cgroup and its ancestors. A container sees only a part of the hierarchy, so the
+//! path of the cgroup is resolved against the root of each mount.
 
 use std::path::{Path, PathBuf};
 
@@ -18,12 +18,18 @@ const BASE_BYTES: usize = 32 * MIB;
 const SHARED_MACHINE_BUDGET_MAX: usize = 1_024 * MIB;
 /// The file that states the memory of the machine.
 pub const MEMINFO: &str = "/proc/meminfo";
+/// The source of a limit that the configuration states.
+const SETTING: &str = "memory_limit";
+/// Above `memory.high`, which systemd calls `MemoryHigh=`, the kernel throttles a process.
+const FILES_V2: [&str; 2] = ["memory.max", "memory.high"];
+/// `memory.stat` also has the limits of ancestors that a container cannot see, as of a task of ECS.
+const FILES_V1: [&str; 2] = ["memory.limit_in_bytes", "memory.stat"];
 
 /// The most memory that a process can use.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Limit {
     pub bytes: usize,
-    /// The file that states the limit.
+    /// The file or the setting that states the limit.
     pub source: PathBuf,
 }
 
@@ -33,10 +39,24 @@ impl Limit {
         let (used, limit) = (used_bytes / MIB, self.bytes / MIB);
         (used_bytes > self.bytes / 10 * 9).then(|| format!("it uses {used} of {limit} MiB"))
     }
+
+    /// Describes a limit that is more than a tenth below the one that the process was sized for.
+    pub fn shortfall(&self, sized_for_bytes: usize) -> Option<String> {
+        let (sized_for, limit) = (sized_for_bytes / MIB, self.bytes / MIB);
+        (self.bytes < sized_for_bytes / 10 * 9).then(|| {
+            let source = self.source.display();
+            format!("it was sized for {sized_for} MiB, and {source} now allows {limit} MiB")
+        })
+    }
 }
 
-/// Finds the limit. `read` returns the text of a file. `None`: no file states a limit.
-pub fn limit(read: impl Fn(&Path) -> Option<String>) -> Option<Limit> {
+/// Finds the limit. `stated` is the setting, and `read` returns the text of a file. `None`: nothing
+/// states a limit.
+pub fn limit(stated: Option<usize>, read: impl Fn(&Path) -> Option<String>) -> Option<Limit> {
+    let stated = stated.map(|bytes| Limit {
+        bytes,
+        source: SETTING.into(),
+    });
     let text = |path: &str| read(Path::new(path)).unwrap_or_default();
     let machine = mem_total(&text(MEMINFO)).map(|bytes| Limit {
         bytes,
@@ -44,12 +64,15 @@ pub fn limit(read: impl Fn(&Path) -> Option<String>) -> Option<Limit> {
     });
     let files = limit_files(&text("/proc/self/cgroup"), &text("/proc/self/mountinfo"));
     let of_cgroups = files.into_iter().filter_map(|source| {
+        let text = read(&source)?;
+        let mut lines = text.lines();
+        let inherited = lines.find_map(|line| line.strip_prefix("hierarchical_memory_limit "));
         // No limit is `max` in version 2, and a number near 2^63 in version 1.
-        let bytes: u64 = read(&source)?.trim().parse().ok()?;
+        let bytes: u64 = inherited.unwrap_or(&text).trim().parse().ok()?;
         let bytes = usize::try_from(bytes).ok().filter(|_| bytes < 1 << 62)?;
         Some(Limit { bytes, source })
     });
-    let all = machine.into_iter().chain(of_cgroups);
+    let all = stated.into_iter().chain(machine).chain(of_cgroups);
     all.min_by_key(|limit| limit.bytes)
 }
 
@@ -67,9 +90,9 @@ pub fn limit_files(cgroups: &str, mountinfo: &str) -> Vec<PathBuf> {
         let (mount, file_system) = line.split_once(" - ")?;
         let mut mount = mount.split(' ').skip(3).map(unescape);
         let (root, point) = (mount.next()?, PathBuf::from(mount.next()?));
-        let (is_v2, file) = match file_system.split(' ').collect::<Vec<_>>()[..] {
-            ["cgroup2", ..] => (true, "memory.max"),
-            ["cgroup", _, options] if has_memory(options) => (false, "memory.limit_in_bytes"),
+        let (is_v2, files) = match file_system.split(' ').collect::<Vec<_>>()[..] {
+            ["cgroup2", ..] => (true, FILES_V2),
+            ["cgroup", _, options] if has_memory(options) => (false, FILES_V1),
             _ => return None,
         };
         let path = cgroups.lines().find_map(|line| {
@@ -81,9 +104,9 @@ pub fn limit_files(cgroups: &str, mountinfo: &str) -> Vec<PathBuf> {
         let below = path.strip_prefix(root).ok();
         let below = below.filter(|below| !below.starts_with(".."));
         let ancestors = below.unwrap_or(Path::new("")).ancestors();
-        Some(Vec::from_iter(
-            ancestors.map(|cgroup| point.join(cgroup).join(file)),
-        ))
+        Some(Vec::from_iter(ancestors.flat_map(|cgroup| {
+            files.map(|file| point.join(cgroup).join(file))
+        })))
     };
     mountinfo.lines().filter_map(of_mount).flatten().collect()
 }
@@ -93,7 +116,7 @@ fn unescape(path: &str) -> String {
     path.replace("\\040", " ").replace("\\134", "\\")
 }
 
-/// Parses a budget. Unlike other sizes, it is rounded down to whole bytes, as in `1.3GB`.
+/// Parses a budget or a limit. Unlike other sizes, it is rounded down to whole bytes, as in `1.3GB`.
 pub fn parse_budget(text: &str) -> Result<usize, String> {
     let rounded = || {
         let (number, unit) = text.split_at(text.find(char::is_alphabetic)?);
@@ -170,7 +193,7 @@ mod tests {
             let file = all.find(|(name, _)| Path::new(name) == path);
             file.map(|(_, text)| (*text).to_owned())
         };
-        let Limit { bytes, source } = limit(read).unwrap();
+        let Limit { bytes, source } = limit(None, read).unwrap();
         (bytes / MIB, source.display().to_string())
     }
 
@@ -186,7 +209,51 @@ mod tests {
         let machine = (8_192, "/proc/meminfo".into());
         assert_eq!(found("0::/large\n", V2, &files), machine);
         assert_eq!(found("", "", &[]), machine);
-        assert_eq!(limit(|_| None), None);
+        assert_eq!(limit(None, |_| None), None);
+    }
+
+    #[test]
+    fn the_limit_at_which_the_kernel_throttles_counts() {
+        let files = [
+            ("/sys/fs/cgroup/a/memory.max", "1073741824\n"),
+            ("/sys/fs/cgroup/a/memory.high", "536870912\n"),
+        ];
+        assert_eq!(found("0::/a\n", V2, &files), (512, files[1].0.into()));
+    }
+
+    #[test]
+    fn version_1_shows_the_limit_of_a_hidden_ancestor() {
+        let mount = "2 0 0:2 /ecs/task/own /cg ro - cgroup cgroup rw,memory";
+        let stat = "cache 4096\nhierarchical_memory_limit 536870912\nhierarchical_memsw_limit 1\n";
+        let files = [
+            ("/cg/memory.limit_in_bytes", "9223372036854771712\n"),
+            ("/cg/memory.stat", stat),
+        ];
+        let found = found("4:memory:/ecs/task/own\n", mount, &files);
+        assert_eq!(found, (512, files[1].0.into()));
+    }
+
+    #[test]
+    fn a_stated_limit_counts_unless_a_lower_one_is_found() {
+        let read = |path: &Path| (path == Path::new(MEMINFO)).then(|| "MemTotal: 4 GB".to_owned());
+        let source = |mib| limit(Some(mib * MIB), read).unwrap().source;
+        assert_eq!(
+            [512, 5_000].map(source),
+            [SETTING, MEMINFO].map(PathBuf::from)
+        );
+    }
+
+    #[test]
+    fn a_limit_falls_short_below_nine_tenths() {
+        let limit = Limit {
+            bytes: 90 * MIB,
+            source: "memory.max".into(),
+        };
+        assert_eq!(limit.shortfall(100 * MIB), None);
+        assert_eq!(
+            limit.shortfall(101 * MIB).as_deref(),
+            Some("it was sized for 101 MiB, and memory.max now allows 90 MiB")
+        );
     }
 
     #[test]

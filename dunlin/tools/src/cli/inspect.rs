@@ -234,7 +234,7 @@ impl AdminTarget {
             _ if body["cause"] == "host" => format!("{server} refused the request: {why}"),
             StatusCode::UNAUTHORIZED => format!(
                 "{server} requires a valid token in the environment variable DUNLIN_ADMIN_TOKEN; \
-                 `dunlin token admin --scope cluster:read` creates one: {why}"
+                 for a token file, `dunlin token admin --scope cluster:read` creates one: {why}"
             ),
             StatusCode::FORBIDDEN if body["cause"] != "scope" => {
                 format!("{server} refused the request: {why}")

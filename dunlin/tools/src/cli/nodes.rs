@@ -46,9 +46,9 @@ enum Command {
     Remove(Remove),
     /// Check that a change of a StatefulSet of nodes is safe, before it is applied.
     ///
-    /// The exit code is 1 if the change would take the majority away, or restart a node while
-    /// others stop or are not ready; the message says what to do instead. It is 69 if the nodes
-    /// cannot be asked. If no node runs, every change is safe.
+    /// The exit code is 1 if the change would take the majority away, restart a node while
+    /// others stop or are not ready, rename the cluster, or leave clients without a gateway; the message says what to do
+    /// instead. It is 69 if the nodes cannot be asked. If no node runs, every change is safe.
     Check(Check),
     /// Recover a cluster that has lost a majority of its nodes for good, from one remaining node.
     ///

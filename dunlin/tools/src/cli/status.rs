@@ -20,6 +20,9 @@ pub struct Options {
     /// everything is served.
     #[arg(long)]
     can_restart: bool,
+    /// Only ask whether this one process is ready, as a health check of a container.
+    #[arg(long, conflicts_with_all = ["can_restart", "json"])]
+    ready: bool,
     /// Wait this long for the answer to become yes.
     #[arg(long, value_name = "SECONDS", default_value_t = 0)]
     wait_s: u64,
@@ -50,6 +53,11 @@ pub fn run(options: &Options) -> Result<(), Failure> {
 impl Options {
     /// The text to print, and whether the expected answer is yes.
     fn ask(&self) -> Result<(String, bool), Failure> {
+        if self.ready {
+            let answer = super::runtime()?.block_on(self.at.get("/readyz"));
+            let (status, text) = answer.map_err(|error| Exit::Unavailable.with(error))?;
+            return Ok((printable(&text), status.is_success()));
+        }
         let text = self.at.read("/admin/findings")?;
         let findings: Findings = self.at.parse_answer(&text)?;
         let question = if self.can_restart {
@@ -68,7 +76,9 @@ impl Options {
     }
 
     fn expected(&self) -> &'static str {
-        if self.can_restart {
+        if self.ready {
+            "the process is not ready"
+        } else if self.can_restart {
             "no node should be restarted now"
         } else {
             "not everything is served"

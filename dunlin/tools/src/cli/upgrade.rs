@@ -5,6 +5,7 @@ use std::time::Duration;
 use admin_core::upgrade::Upgrade;
 use clap::Args;
 use dunlin_config::exit::{Exit, Failure};
+use proto::format::Format;
 
 use super::inspect::{AdminTarget, print};
 use super::table::Table;
@@ -35,6 +36,12 @@ fn attempt(options: &Options) -> Result<(), Failure> {
     let at = &options.at;
     let mut text = at.read("/admin/upgrade")?;
     let upgrade: Upgrade = at.parse_answer(&text)?;
+    // During a rollout, the server that answers may be of an earlier version, which knows no later format.
+    if options.wait_s.is_some() && upgrade.latest < Format::LATEST.into() {
+        return Err(Exit::Unavailable.because(
+            "the upgrade cannot be finished: the server that answers runs an earlier version",
+        ));
+    }
     if options.finish && upgrade.is_pending() {
         if let Some(why) = &upgrade.blocked {
             return Err(Exit::Unavailable.because(format!(

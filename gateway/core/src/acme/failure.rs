@@ -100,11 +100,14 @@ impl Failure {
         if matches!(self.cause, Cause::ClosedPort | Cause::OtherServer) && port != CHECKED_PORT {
             text += &format!("; this server listens on port {port}");
         }
-        let minutes = pause.as_secs().div_ceil(60);
+        let pause = match pause.as_secs().div_ceil(60) {
+            minutes @ ..=120 => format!("{minutes} min"),
+            minutes => format!("{} h, or at a restart", minutes.div_ceil(60)),
+        };
         let detail = self.detail.chars().take(DETAIL_CHARACTERS);
         let detail: String = detail
             .map(|c| if c.is_control() { ' ' } else { c })
             .collect();
-        format!("{text} ({detail}); the next attempt follows after {minutes} min")
+        format!("{text} ({detail}); the next attempt follows after {pause}")
     }
 }

@@ -25,7 +25,7 @@ fn certificate(scope: Scope) -> Certificate {
 
 fn served() -> Schedule {
     let wanted = scope("ca", &["a.test"]);
-    Schedule::new(wanted.clone(), Some(certificate(wanted)))
+    Schedule::new(wanted.clone(), Some(certificate(wanted)), u64::MAX / 2)
 }
 
 fn problem(name: &str, detail: &str, domain: Option<&str>) -> Failure {
@@ -50,25 +50,121 @@ fn a_new_domain_or_authority_needs_an_order_and_a_removed_domain_does_not() {
         (scope("other", &["a.test"]), 0, Health::Fine),
         (scope("ca", &["a.test", "c.test"]), 0, pending),
     ] {
-        let schedule = Schedule::new(wanted, Some(stored.clone()));
+        let schedule = Schedule::new(wanted, Some(stored.clone()), 0);
         assert_eq!(schedule.wait(START, day(100)), days * DAY);
         assert_eq!(schedule.health(day(100)), health);
     }
 }
 
 #[test]
-fn pauses_double_up_to_an_hour_and_begin_again_after_a_success() {
+fn pauses_double_up_to_a_day_and_begin_again_after_a_success() {
     let (mut schedule, failure) = (served(), problem("dns", "", None));
     let pause = |schedule: &mut Schedule| {
-        schedule.failed(START, &failure, 443);
+        schedule.failed(START, day(170), &failure, 443);
         schedule.wait(START, day(170)).as_secs() / 60
     };
-    for minutes in [1, 2, 4, 8, 16, 32, 60, 60] {
+    for minutes in [1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1_024, 1_440, 1_440] {
         assert_eq!(pause(&mut schedule), minutes);
     }
     schedule.issued(START, certificate(scope("ca", &["a.test"])));
     assert_eq!(schedule.health(day(170)), Health::Fine);
-    assert_eq!(pause(&mut schedule), 1);
+    assert_eq!(schedule.next_pause, PAUSE_MIN);
+}
+
+#[test]
+fn pauses_shrink_before_the_expiry_and_grow_after_it() {
+    let (mut schedule, failure) = (served(), problem("dns", "", None));
+    let mut hours = |wall| {
+        schedule.failed(START, wall, &failure, 443);
+        schedule.wait(START, wall).as_secs() / 3_600
+    };
+    assert_eq!([day(170); 12].map(&mut hours)[11], 24);
+    let last_minute = UnixTime(day(190).0 - 60_000_000);
+    assert_eq!([day(189), last_minute, day(191)].map(hours), [6, 1, 24]);
+}
+
+/// The window between two days, in an answer of day 110.
+fn suggestion(start: u64, end: u64) -> Suggestion {
+    Suggestion {
+        start: day(start),
+        end: day(end),
+        sent_at: day(110),
+        retry_after: None,
+    }
+}
+
+#[test]
+fn a_certificate_is_renewed_within_the_suggested_window_and_before_the_alert() {
+    for (start, end, days) in [
+        (120, 124, 12),
+        (164, 166, 55),
+        (108, 116, 2),
+        (90, 91, 0),
+        (188, 190, 62),
+    ] {
+        let mut schedule = served();
+        schedule.answered(START, Some(suggestion(start, end)));
+        assert_eq!(schedule.wait(START, day(110)), days * DAY, "{start}");
+    }
+}
+
+#[test]
+fn a_suggestion_holds_by_the_clock_of_the_authority_until_the_next_answer() {
+    let mut schedule = served();
+    schedule.answered(START, Some(suggestion(120, 124)));
+    schedule.inquiry_failed(START);
+    for today in [1, 110, 150] {
+        assert_eq!(schedule.wait(START, day(today)), 12 * DAY, "{today}");
+    }
+    schedule.answered(START, None);
+    assert_eq!(schedule.wait(START, day(110)), 50 * DAY);
+}
+
+#[test]
+fn an_authority_that_always_suggests_a_renewal_gets_four_orders_a_day() {
+    let mut schedule = served();
+    schedule.issued(START, certificate(scope("ca", &["a.test"])));
+    assert!(schedule.is_inquiry_due(START));
+    schedule.answered(START, Some(suggestion(90, 91)));
+    assert_eq!(schedule.wait(START, day(110)), DAY / 4);
+}
+
+#[test]
+fn the_authority_is_asked_twice_a_day_or_as_often_as_it_wants() {
+    for (asked, secs) in [
+        (None, 43_200),
+        (Some(0), 60),
+        (Some(21_600), 21_600),
+        (Some(u64::MAX), 43_200),
+    ] {
+        let mut schedule = served();
+        assert!(schedule.is_inquiry_due(START));
+        let retry_after = asked.map(Duration::from_secs);
+        schedule.answered(
+            START,
+            Some(Suggestion {
+                retry_after,
+                ..suggestion(120, 124)
+            }),
+        );
+        let is_due = |secs| schedule.is_inquiry_due(START + Duration::from_secs(secs));
+        assert_eq!([secs - 1, secs].map(is_due), [false, true], "{asked:?}");
+    }
+}
+
+#[test]
+fn only_a_certificate_of_the_same_authority_with_a_common_domain_is_replaced() {
+    for (wanted, replaces) in [
+        (scope("ca", &["a.test", "b.test"]), true),
+        (scope("ca", &["b.test"]), false),
+        (scope("other", &["a.test"]), false),
+    ] {
+        let schedule = Schedule::new(wanted, served().certificate, 0);
+        assert_eq!(
+            (schedule.replaces(), schedule.is_inquiry_due(START)),
+            (replaces, false)
+        );
+    }
 }
 
 #[test]
@@ -79,7 +175,7 @@ fn retry_after_lengthens_the_pause_up_to_a_day() {
             ..problem("rateLimited", "", None)
         };
         let mut schedule = served();
-        schedule.failed(START, &failure, 443);
+        schedule.failed(START, day(170), &failure, 443);
         assert_eq!(schedule.wait(START, day(170)).as_secs(), pause);
     }
 }
@@ -95,7 +191,7 @@ fn a_clock_that_is_ahead_causes_no_series_of_orders() {
 #[test]
 fn a_failed_renewal_becomes_an_outage_when_the_certificate_expires() {
     let mut schedule = served();
-    schedule.failed(START, &problem("dns", "", None), 443);
+    schedule.failed(START, day(170), &problem("dns", "", None), 443);
     assert!(matches!(schedule.health(day(190)), Health::NotRenewed(_)));
     assert!(matches!(schedule.health(day(191)), Health::Missing(_)));
 }

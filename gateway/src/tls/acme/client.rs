@@ -62,8 +62,15 @@ impl Client {
         std::mem::replace(&mut last, pause)
     }
 
+    /// Requests a document that needs no account.
+    pub(super) async fn get(&self, url: &str) -> Result<hyper::Response<Bytes>, Failure> {
+        let request = Request::get(url).body(BodyWrapper::default());
+        let invalid = |error| Failure::new(Cause::NoAnswer, format!("{url}: {error}"));
+        self.send(request.map_err(invalid)?).await
+    }
+
     /// Returns a success, or a problem document.
-    pub(super) async fn send(
+    async fn send(
         &self,
         mut request: Request<BodyWrapper<Bytes>>,
     ) -> Result<hyper::Response<Bytes>, Failure> {

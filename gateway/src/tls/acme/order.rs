@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use instant_acme::{
-    Account, AuthorizationStatus, BodyWrapper, ChallengeType, Error, Identifier, NewOrder, Order,
-    OrderStatus, Problem, RetryPolicy,
+    Account, AuthorizationStatus, CertificateIdentifier, ChallengeType, Error, Identifier,
+    NewOrder, Order, OrderStatus, Problem, RetryPolicy,
 };
 use rcgen::{CertificateParams, CustomExtension, KeyPair};
 use rustls::crypto::ring::sign::any_ecdsa_type;
@@ -27,11 +27,13 @@ const POLLING: RetryPolicy = RetryPolicy::new()
     .backoff(1.5)
     .timeout(Duration::from_secs(120));
 
-/// Orders a certificate. The proofs are in `certificates` meanwhile.
+/// Orders a certificate, in place of the one that `replaced` names. The proofs are in `certificates`
+/// meanwhile.
 pub(super) async fn place(
     config: &Config,
     client: &Client,
     key: &AccountKey,
+    replaced: Option<&CertificateIdentifier<'_>>,
     certificates: &Certificates,
 ) -> Result<Issued, Failure> {
     let (domains, directory) = (config.scope.domains.join(", "), &config.scope.directory);
@@ -39,7 +41,8 @@ pub(super) async fn place(
     client.take_retry_after();
     let steps = async {
         let account = open_account(config, client, key).await?;
-        issue(config, &account, certificates).await
+        let order = new_order(config, &account, replaced).await;
+        issue(config, order.map_err(classify)?, certificates).await
     };
     // instant-acme panics at some invalid answers, which must not end the server.
     let steps = AssertUnwindSafe(steps).catch_unwind();
@@ -62,7 +65,8 @@ async fn open_account(
     key: &AccountKey,
 ) -> Result<Account, Failure> {
     let directory = &config.scope.directory;
-    if let Some(terms) = terms_of_service(client, directory).await? {
+    if let Some(terms) = read_directory(client, directory).await?["meta"]["termsOfService"].as_str()
+    {
         tracing::info!(terms, "the setting `acme` accepts the terms of service");
     }
     let key = key.parse().map_err(unusable)?;
@@ -78,12 +82,11 @@ async fn open_account(
 }
 
 /// Reads the directory. instant-acme would hide the terms, and report a refusal as invalid JSON.
-async fn terms_of_service(client: &Client, directory: &str) -> Result<Option<String>, Failure> {
-    let request = hyper::Request::get(directory).body(BodyWrapper::default());
-    let answer = client.send(request.map_err(unusable)?).await?;
+pub(super) async fn read_directory(client: &Client, directory: &str) -> Result<Value, Failure> {
+    let answer = client.get(directory).await?;
     let json: Value = serde_json::from_slice(answer.body()).unwrap_or_default();
     if json["newOrder"].is_string() {
-        return Ok(json["meta"]["termsOfService"].as_str().map(str::to_owned));
+        return Ok(json);
     }
     Err(match serde_json::from_value(json) {
         Ok(problem) if !answer.status().is_success() => of_problem(&problem, None),
@@ -91,15 +94,39 @@ async fn terms_of_service(client: &Client, directory: &str) -> Result<Option<Str
     })
 }
 
-async fn issue(
+/// Rate limits do not apply to an order that replaces a certificate. The authority refuses such an
+/// order if it does not know the certificate, or if another account or order has it.
+async fn new_order(
     config: &Config,
     account: &Account,
-    certificates: &Certificates,
-) -> Result<Issued, Failure> {
+    replaced: Option<&CertificateIdentifier<'_>>,
+) -> Result<Order, Error> {
     let domains = config.scope.domains.iter().cloned();
     let identifiers: Vec<Identifier> = domains.map(Identifier::Dns).collect();
-    let order = account.new_order(&NewOrder::new(&identifiers)).await;
-    let mut order = order.map_err(classify)?;
+    if let Some(replaced) = replaced {
+        let order = NewOrder::new(&identifiers).replaces(replaced.clone());
+        match account.new_order(&order).await {
+            Ok(order) => {
+                tracing::info!(certificate = %replaced, "the order replaces a certificate");
+                return Ok(order);
+            }
+            Err(Error::Unsupported(_)) => {}
+            Err(Error::Api(problem)) if of_problem(&problem, None).cause == Cause::RateLimit => {
+                return Err(Error::Api(problem));
+            }
+            Err(error) => {
+                tracing::info!(%error, "ordering without naming the previous certificate")
+            }
+        }
+    }
+    account.new_order(&NewOrder::new(&identifiers)).await
+}
+
+async fn issue(
+    config: &Config,
+    mut order: Order,
+    certificates: &Certificates,
+) -> Result<Issued, Failure> {
     begin_checks(&mut order, certificates).await?;
     match order.poll_ready(&POLLING).await {
         Ok(OrderStatus::Ready) => {}
@@ -188,6 +215,6 @@ fn of_problem(problem: &Problem, domain: Option<String>) -> Failure {
     Failure::of_problem(r#type, detail, domain)
 }
 
-fn unusable(why: impl std::fmt::Display) -> Failure {
+pub(super) fn unusable(why: impl std::fmt::Display) -> Failure {
     Failure::new(Cause::NoAnswer, why.to_string())
 }

@@ -9,16 +9,14 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use instant_acme::Key;
-use proto::time::UnixTime;
+use instant_acme::{CertificateIdentifier, Key};
 use proto_bus::conditions::{self, of_gateways::ACME_FILE_NOT_STORED};
-use proto_bus::pem::{Contents, Identity};
+use proto_bus::pem::{Contents, Identity, unix_time};
 use proto_bus::{directory, permissions};
 use rustls::crypto::ring::default_provider;
-use rustls::pki_types::PrivateKeyDer;
+use rustls::pki_types::{Der, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
-use x509_parser::extensions::GeneralName;
-use x509_parser::time::ASN1Time;
+use x509_parser::extensions::{GeneralName, ParsedExtension};
 
 use crate::core::acme::{Certificate, Scope};
 
@@ -36,6 +34,8 @@ pub(super) struct AccountKey(String);
 pub(super) struct Issued {
     pub(super) key: CertifiedKey,
     pub(super) certificate: Certificate,
+    /// How the authority knows it. `None`: it lacks the identifier of the authority's key.
+    pub(super) identifier: Option<CertificateIdentifier<'static>>,
     /// The contents of its file.
     text: String,
 }
@@ -77,21 +77,32 @@ impl Issued {
             _ => None,
         });
         let directory = text.lines().find_map(|line| line.strip_prefix(DIRECTORY));
-        let time = |time: ASN1Time| {
-            let secs = u64::try_from(time.timestamp()).unwrap_or_default();
-            UnixTime(secs.saturating_mul(1_000_000))
-        };
+        let authority =
+            own.iter_extensions()
+                .find_map(|extension| match extension.parsed_extension() {
+                    ParsedExtension::AuthorityKeyIdentifier(authority) => {
+                        authority.key_identifier.as_ref()
+                    }
+                    _ => None,
+                });
+        let identifier = authority.map(|authority| {
+            CertificateIdentifier::new(
+                Der::from_slice(authority.0),
+                Der::from_slice(own.raw_serial()),
+            )
+        });
         let certificate = Certificate {
             scope: Scope {
                 directory: directory.unwrap_or_default().to_owned(),
                 domains: domains.collect(),
             },
-            not_before: time(own.validity().not_before),
-            not_after: time(own.validity().not_after),
+            not_before: unix_time(own.validity().not_before.timestamp()),
+            not_after: unix_time(own.validity().not_after.timestamp()),
         };
         Ok(Self {
             key: CertifiedKey::from_der(chain.clone(), key, &default_provider())?,
             certificate,
+            identifier,
             text,
         })
     }

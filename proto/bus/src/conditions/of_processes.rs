@@ -159,6 +159,14 @@ kinds! {
         "Lower memory_budget, or leave it out.",
     );
 
+    /// The budget and the limits of a process are derived once, at its start.
+    MEMORY_LIMIT_LOWERED = Kind::new(
+        "memory_limit_lowered",
+        Impact::Risk,
+        "The memory limit of a process was lowered while it ran",
+        "Restart the process, so that its budget and its limits fit, or raise the limit again.",
+    );
+
     /// The resident memory of the process is near the limit of its cgroup or machine.
     MEMORY_NEAR_LIMIT = Kind::new(
         "memory_near_limit",

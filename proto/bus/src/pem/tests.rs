@@ -160,8 +160,25 @@ fn certificates_are_invalid_outside_their_period() {
     let later = rcgen::generate_simple_self_signed(["b.example".to_owned()]).unwrap();
     let chain = [later.cert.der().clone(), made.der().clone()];
     let first_of_march = UnixTime(1_772_323_200 * 1_000_000);
-    assert_eq!(expiry(&chain), Some(first_of_march));
+    let Expiry { at, lifetime } = expiry(&chain).unwrap();
+    assert_eq!((at, lifetime.as_secs()), (first_of_march, 59 * 86_400));
     assert_eq!(expiry(&[]), None);
+}
+
+#[test]
+fn the_expiry_of_a_short_certificate_is_near_in_the_last_sixth_of_its_lifetime() {
+    let hours = |hours: u64| Duration::from_secs(hours * 3_600);
+    for (lifetime, last_calm) in [(160, 27), (45 * 24, 180), (90 * 24, 14 * 24)] {
+        let is_near = |left: u64| {
+            let (at, lifetime) = (UnixTime(hours(left).as_micros() as u64), hours(lifetime));
+            Expiry { at, lifetime }.is_near(UnixTime(0))
+        };
+        assert_eq!(
+            [last_calm, last_calm - 1].map(is_near),
+            [false, true],
+            "{lifetime}"
+        );
+    }
 }
 
 #[test]
@@ -170,7 +187,7 @@ fn renewal_is_due_within_two_weeks_of_the_expiry() {
         .unwrap()
         .certificates()
         .unwrap();
-    let end = expiry(&chain).unwrap().0;
+    let end = expiry(&chain).unwrap().at.0;
     let due = |hours_left: i64| {
         renewal_due(
             &chain,

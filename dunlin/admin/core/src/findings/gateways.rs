@@ -152,10 +152,13 @@ fn arrived_clients(seen: &ClusterView<'_>, time: Duration) -> u64 {
     running.map(arrived).sum()
 }
 
-/// The gateways whose beats have stopped, and what that means for their clients.
-pub(super) fn without_beats(members: &Members) -> Option<(Vec<&str>, String)> {
+/// The gateways whose beats have ended without an announcement, and what that means for their clients.
+pub(super) fn without_beats<'m>(
+    seen: &ClusterView<'_>,
+    members: &'m Members,
+) -> Option<(Vec<&'m str>, String)> {
     let listed = members.gateways.iter();
-    let silent = listed.filter(|gateway| gateway.heard_ms >= SILENT_MS);
+    let silent = listed.filter(|gateway| gateway.heard_ms >= SILENT_MS && !seen.stops(gateway));
     let names: Vec<_> = silent.map(|gateway| gateway.name.as_str()).collect();
     (!names.is_empty()).then(|| {
         let why = format!(
@@ -167,20 +170,10 @@ pub(super) fn without_beats(members: &Members) -> Option<(Vec<&str>, String)> {
     })
 }
 
-/// A gateway without vitals gives no evidence, whether or not it sends beats. One that has just stopped
-/// owes none.
+/// A gateway without vitals gives no evidence, whether or not it sends beats.
 pub(super) fn without_current_vitals(seen: &ClusterView<'_>, members: &Members) -> Option<Answer> {
-    let stopped = ended(seen, DOUBT);
-    let has_stopped = |name: &str| {
-        stopped
-            .iter()
-            .any(|gateway| gateway.name == name && !gateway.is_replaced)
-    };
-    let listed = members.gateways.iter();
-    let unheard = listed.filter(|gateway| seen.board.gateway(&gateway.name).is_none());
-    let mut names: Vec<_> = unheard.map(|gateway| gateway.name.as_str()).collect();
-    names.retain(|name| !has_stopped(name));
-    (!names.is_empty()).then(|| match without_beats(members) {
+    let names = seen.gateways_owing_vitals(members);
+    (!names.is_empty()).then(|| match without_beats(seen, members) {
         Some((_, cause)) => Answer::unknown(cause),
         None => Answer::without_vitals(seen, &names),
     })

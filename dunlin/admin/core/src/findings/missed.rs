@@ -17,6 +17,9 @@ use crate::words::{ago, channel, counted, list, names_or_count, shards};
 pub(crate) const RECENT: Duration = Duration::from_secs(3_600);
 /// Losses within this time count as one.
 const TOGETHER: Duration = Duration::from_secs(30);
+/// The time after the end of a gateway in which its clients try to connect to others. A stop counts
+/// from its announcement, so this includes the drain.
+const RETURNING: Duration = Duration::from_secs(300);
 
 const DID: &str = "Yes";
 const MAY_HAVE: &str = "Possibly";
@@ -31,7 +34,7 @@ pub(super) fn missed(seen: &ClusterView<'_>, members: &Members, problems: &[Prob
         problems.map(move |problem| Answer::of_problem(say, problem))
     };
     let ended = ended(seen, RECENT);
-    let unheard = seen.gateways_without_vitals(members);
+    let unheard = seen.gateways_owing_vitals(members);
     let is_unknown = !unheard.is_empty() || !seen.has_bus;
     let [unexplained, by_choice] = gaps(seen);
     let mut all: Vec<Answer> = state_lost(seen)
@@ -41,6 +44,7 @@ pub(super) fn missed(seen: &ClusterView<'_>, members: &Members, problems: &[Prob
     all.extend(unexplained);
     all.extend(of(Impact::PossibleLoss, MAY_HAVE));
 
+    all.extend(locked_out(seen, &ended));
     all.extend(interrupted_clients(seen, &ended, true));
     all.extend(losses_of_ended(&ended));
     all.extend(of_gateways(seen, |troubles| troubles.plain_slow).map(|(names, clients)| {
@@ -185,6 +189,27 @@ fn interrupted_clients(
         names_or_count(&Vec::from_iter(names), "gateway"),
     );
     Some(Answer::new(state, MAY_HAVE, why).step("Find the cause in the log there."))
+}
+
+/// The clients of gateways that have ended, if other gateways or their app were full when these clients came.
+fn locked_out(seen: &ClusterView<'_>, ended: &[EndedGateway<'_>]) -> Option<Answer> {
+    let vitals = seen.board.gateways.values().map(|heard| &heard.vitals);
+    let periods = vitals.flat_map(|vitals| &vitals.full_periods);
+    let met_full_gateways = |gateway: &&EndedGateway<'_>| {
+        let age_s = seen.now.since(gateway.at).as_secs();
+        let overlaps = |&(first_s, last_s): &(u32, u32)| {
+            u64::from(last_s) <= age_s && age_s <= u64::from(first_s) + RETURNING.as_secs()
+        };
+        gateway.clients.all > 0 && periods.clone().any(overlaps)
+    };
+    let ended = ended.iter().filter(met_full_gateways);
+    let ago = ago(seen.now, ended.clone().next()?.at);
+    let names: BTreeSet<_> = ended.map(|gateway| gateway.name).collect();
+    let why = format!(
+        "Clients lost {} {ago}, and other gateways then refused clients for lack of room. Those that stayed outside have missed messages, and an EventSource does not try again after a refusal.",
+        names_or_count(&Vec::from_iter(names), "gateway"),
+    );
+    Some(Answer::new(State::Wait, MAY_HAVE, why))
 }
 
 fn losses_of_ended(ended: &[EndedGateway<'_>]) -> Option<Answer> {

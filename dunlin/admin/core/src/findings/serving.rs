@@ -13,7 +13,8 @@ use crate::words::{are, have, list, names_or_count, shards};
 
 /// The number of voters that respond, and of all voters.
 fn voters(seen: &ClusterView<'_>, members: &Members) -> (usize, usize) {
-    let responding = members.names(|node| votes(node) && seen.responds(node));
+    let responding =
+        members.names(|node| votes(node) && seen.responds(node) && !seen.restarts(node));
     (responding.len(), members.names(votes).len())
 }
 
@@ -88,6 +89,16 @@ pub(super) fn served(seen: &ClusterView<'_>, members: &Members) -> Answer {
     Answer::new(State::Good, "Yes", why)
 }
 
+/// The sentence about nodes that have stopped as planned.
+pub(super) fn restart_of(names: &[&str]) -> String {
+    let verb = if names.len() == 1 {
+        "restarts"
+    } else {
+        "restart"
+    };
+    format!("{} {verb}.", names_or_count(names, "node"))
+}
+
 pub(super) fn restart(seen: &ClusterView<'_>, members: &Members, served: &Answer) -> Answer {
     if served.state != State::Good {
         return Answer::new(
@@ -100,21 +111,32 @@ pub(super) fn restart(seen: &ClusterView<'_>, members: &Members, served: &Answer
         let why = "There is only one node. While it restarts, publications wait or are refused.";
         return Answer::new(State::Bad, "No", why);
     }
-    let remedy = match seen.silent(members) {
-        silent if silent.is_empty() => "Add a node.".to_owned(),
-        silent => format!("Start {}.", list(&silent)),
+    let silent = seen.silent(members);
+    let remedy = match silent.is_empty() {
+        true => "Add a node.".to_owned(),
+        false => format!("Start {}.", list(&silent)),
+    };
+    let restarting = members.names(|node| seen.restarts(node));
+    let is_planned = !restarting.is_empty() && silent.iter().all(|name| restarting.contains(name));
+    let no = |reason: &str, alert| match is_planned {
+        true => Answer::new(
+            State::Wait,
+            "Not yet",
+            format!("{} {reason}.", restart_of(&restarting)),
+        ),
+        false => Answer::new(State::Bad, "No", format!("{reason}. {remedy}")).with_alert(alert),
     };
     let alone = members.one_copy();
     let one_copy = format!("{} {} one copy", shards(alone), have(alone));
     if alone > 0 && members.names(|node| seen.can_own(node)).len() < 2 {
-        let why = format!("{one_copy}, and no node can hold a second one. {remedy}");
-        return Answer::new(State::Bad, "No", why).with_alert(alerts::NO_STANDBY);
+        let reason = format!("{one_copy}, and no node can hold a second one");
+        return no(&reason, alerts::NO_STANDBY);
     }
     // Before the answers that mean "wait": waiting does not bring a voter back.
     let (responding, voters) = voters(seen, members);
     if responding.saturating_sub(1) * 2 <= voters {
-        let why = format!("{responding} of {voters} voters can be reached. {remedy}");
-        return Answer::new(State::Bad, "No", why).with_alert(alerts::QUORUM_AT_RISK);
+        let reason = format!("{responding} of {voters} voters can be reached");
+        return no(&reason, alerts::QUORUM_AT_RISK);
     }
     if alone > 0 {
         let why = format!("{one_copy}; the nodes are making the second one.");

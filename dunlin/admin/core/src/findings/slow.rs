@@ -79,7 +79,7 @@ pub(super) fn slow(seen: &ClusterView<'_>, members: &Members, problems: &[Proble
     if let Some(problem) = problems.iter().find(|problem| problem.name == RUNTIME_LAG) {
         return Answer::of_problem("Yes", problem);
     }
-    if let Some((silent, why)) = without_beats(members) {
+    if let Some((silent, why)) = without_beats(seen, members) {
         return bad(&silent, of_gateways, why);
     }
     let (names, delay) = nodes(seen);
@@ -124,7 +124,7 @@ pub(super) fn slow(seen: &ClusterView<'_>, members: &Members, problems: &[Proble
     if !names.is_empty() {
         return bad(&names, of_gateways, takes(&names, "gateway", delay));
     }
-    let unheard = seen.without_current_vitals();
+    let unheard = seen.owing_vitals(members);
     if !unheard.is_empty() {
         return Answer::without_vitals(seen, &unheard);
     }

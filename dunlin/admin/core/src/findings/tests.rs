@@ -100,6 +100,66 @@ fn a_failover_shows_a_death_before_gossip_does() {
     assert_eq!(world.headline(), "Nothing needs attention.");
 }
 
+/// n3 has begun to drain so long ago, and has handed over its shards.
+fn drained(secs: u64) -> World {
+    let mut world = World::new(3, 2);
+    for (_, row) in &mut world.members.map.rows {
+        row.owner %= 2;
+    }
+    world.members.nodes[2].shards = 0;
+    world.members.nodes[2].role = "voter, drains".into();
+    world
+        .journal
+        .add_event(&event(EventKind::Drains, "n3", "", secs));
+    world
+}
+
+#[test]
+fn a_node_that_has_announced_its_stop_restarts() {
+    let mut world = drained(10);
+    world
+        .journal
+        .add_event(&event(EventKind::FailedOver, "n3", "n1", 480));
+    world.members.standbys[3].in_sync.clear();
+    assert_eq!(world.headline(), "n3 hands over its shards.");
+    world.pass(4, "n3");
+    for gossip in ["alive", "down"] {
+        world.members.nodes[2].gossip = gossip.into();
+        assert_eq!(
+            world.headline(),
+            "n3 restarts. Other nodes serve all shards."
+        );
+        assert_eq!(world.states(), [Good, Wait, Good, Good]);
+        world.expect(
+            Restart,
+            Wait,
+            "Not yet: n3 restarts. 2 of 3 voters can be reached.",
+        );
+    }
+    world.members.nodes[2].role = "voter".into();
+    world
+        .journal
+        .add_event(&event(EventKind::Started, "", "n3", 1));
+    assert_eq!(
+        world.headline(),
+        "n3 restarts. Other nodes serve all shards."
+    );
+    world.members.nodes[2].gossip = "alive".into();
+    world.pass(1, "");
+    assert_eq!(world.headline(), "n3 has restarted. Shards are moving.");
+}
+
+#[test]
+fn a_node_that_stays_away_after_its_stop_does_not_respond() {
+    let mut world = drained(180);
+    world.kill(2);
+    assert_eq!(
+        world.headline(),
+        "n3 does not respond. Other nodes serve all shards."
+    );
+    assert_eq!(world.states()[1], Bad);
+}
+
 #[test]
 fn a_single_copy_or_a_move_delays_a_restart() {
     let mut world = World::new(3, 2);
@@ -258,7 +318,7 @@ fn gaps_after_a_failover_to_a_partial_copy_are_not_by_choice() {
     let mut world = World::new(3, 2);
     let failover = event(EventKind::FailedOver, "n3", "n1", 60);
     world.journal.add_event(&failover);
-    let loss = crate::journal::Entry::partial_copy(failover.at, failover.to.unwrap(), 4);
+    let loss = Entry::partial_copy(failover.at, failover.to.unwrap(), 4);
     world.journal.add(loss);
     world.gateway("g2").last_hour.gaps_reset = 2;
     world.expect(Missed, Bad, "Yes: Channels have lost their history. Only a partial copy of 4 shards was left 60 s ago. Subscribers of the lost channels received a gap. Subscribers have missed messages. g2 announced 2 gaps in the last hour.");

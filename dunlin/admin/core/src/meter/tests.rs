@@ -104,3 +104,18 @@ fn a_request_expires_and_each_dashboard_gets_its_first_channels() {
     assert!(demand.is_watched(second(3)) && !demand.is_watched(second(4)));
     assert_eq!(demand.channels(second(4)), []);
 }
+
+#[test]
+fn refusals_of_a_full_gateway_form_periods_that_last_an_hour() {
+    let (mut meter, mut totals) = (GatewayMeter::default(), GatewayTotals::default());
+    let mut periods = |at, refused| {
+        totals.refused_full += refused;
+        meter.measure(second(at), &totals);
+        meter.vitals.full_periods.clone()
+    };
+    assert_eq!(periods(0, 0), []);
+    assert_eq!(periods(10, 3), [(0, 0)]);
+    assert_eq!(periods(69, 1), [(59, 0)]);
+    assert_eq!(periods(200, 1), [(190, 131), (0, 0)]);
+    assert_eq!(periods(3_669, 0), [(3_469, 3_469)]);
+}

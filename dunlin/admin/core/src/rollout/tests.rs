@@ -7,6 +7,7 @@ fn check(cluster: &str, replicas: u32, revision: Option<&str>) -> Result<(), Str
         name: "a-node",
         replicas,
         revision,
+        cluster: Some("a"),
     };
     let (mut pods, mut members) = (Pods::new(), Vec::new());
     for (ordinal, word) in (0..).zip(cluster.split_whitespace()) {
@@ -29,6 +30,7 @@ fn check(cluster: &str, replicas: u32, revision: Option<&str>) -> Result<(), Str
         });
         let pod = Pod {
             revision: revision.into(),
+            cluster: "a".into(),
             serves: !flags.contains('s'),
             unready: flags.contains(['s', 'u']).then(|| "why".into()),
         };
@@ -104,6 +106,7 @@ fn only_pods_of_the_statefulset_are_dropped() {
         name: "a-node",
         replicas: 3,
         revision: None,
+        cluster: None,
     };
     let names = [
         "a-node-2",

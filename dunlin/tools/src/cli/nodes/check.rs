@@ -2,19 +2,22 @@
 //!
 //! It uses only routes that all versions have, because a new version checks the old cluster.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use admin_core::api::inspect::{Node, Nodes};
+use admin_core::api::inspect::{Gateway, Gateways, Node, Nodes};
+use admin_core::capacity::{self, PlannedGateways};
 use admin_core::rollout::{PlannedPods, Pod, Pods};
 use anyhow::{Context, ensure};
 use clap::Args;
-use dunlin_config::environment;
 use dunlin_config::exit::{Exit, Failure};
+use dunlin_config::{environment, values};
 use futures_util::future::join_all;
 use hyper::StatusCode;
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 
 use crate::cli::inspect::print;
 use crate::client::{Connection, Server, problem};
@@ -39,9 +42,35 @@ pub(super) struct Check {
     /// restarted. Without it, only the number of nodes is checked.
     #[arg(long, value_name = "TEXT")]
     revision: Option<String>,
+    /// The setting `cluster` of the nodes after the change, which must be the present one.
+    #[arg(long, env = "DUNLIN_CHECK_CLUSTER", value_name = "NAME", value_parser = values::text::<String>())]
+    cluster: Option<String>,
+    /// Name of the Deployment of the gateways. With it, they must have room for their present clients
+    /// after the change.
+    #[arg(
+        long,
+        env = "DUNLIN_CHECK_DEPLOYMENT",
+        value_name = "NAME",
+        requires = "gateways", value_parser = values::text::<String>()
+    )]
+    deployment: Option<String>,
+    /// The number of gateways after the change, or a range in which the present number stays.
+    #[arg(long, env = "DUNLIN_CHECK_GATEWAYS", value_name = "N|MIN-MAX", requires = "deployment", value_parser = values::by(range))]
+    gateways: Option<RangeInclusive<u32>>,
+    /// The clients that one gateway accepts after the change; by default as many as now.
+    #[arg(long, env = "DUNLIN_CHECK_CONNECTIONS_MAX", value_name = "N", requires = "deployment", value_parser = values::within(values::count::<u32>, 1..=u32::MAX))]
+    connections_max: Option<u32>,
     /// Wait this long for the change to become safe.
     #[arg(long, value_name = "SECONDS", default_value_t = 0)]
     wait_s: u64,
+}
+
+fn range(text: &str) -> Result<RangeInclusive<u32>, String> {
+    let (fewest, most) = text.split_once('-').unwrap_or((text, text));
+    match (fewest.parse(), most.parse()) {
+        (Ok(fewest), Ok(most)) if fewest <= most => Ok(fewest..=most),
+        _ => Err("expected a number, or a range such as 3-20".into()),
+    }
 }
 
 /// What `/admin/status` of a node contains.
@@ -50,12 +79,25 @@ struct Status {
     name: String,
     #[serde(default)]
     revision: String,
+    #[serde(default)]
+    cluster_name: String,
+}
+
+/// The part of `/admin/overview` with the limits of the gateways.
+#[derive(Deserialize)]
+struct Limits {
+    gateways: BTreeMap<String, Limit>,
+}
+
+#[derive(Deserialize)]
+struct Limit {
+    clients_max: Option<u32>,
 }
 
 /// The result of asking one pod.
 enum PodAnswer {
-    /// With the members that it knows.
-    Runs(Pod, Vec<Node>),
+    /// With the members and the gateways that it knows.
+    Runs(Pod, Vec<Node>, Vec<Gateway>),
     /// Its name does not exist, or nothing listens there.
     Absent,
     /// It may run, behind a firewall for example.
@@ -80,7 +122,31 @@ impl Check {
             name: &self.statefulset,
             replicas: self.replicas,
             revision: self.revision.as_deref(),
+            cluster: self.cluster.as_deref(),
         }
+    }
+
+    /// `None`: the gateways are not checked, or none runs.
+    async fn planned_gateways(&self, pods: &Pods) -> Result<Option<PlannedGateways<'_>>, Failure> {
+        let (Some(name), Some(replicas)) = (self.deployment.as_deref(), self.gateways.clone())
+        else {
+            return Ok(None);
+        };
+        let connections_max = match (
+            self.connections_max,
+            pods.iter().find(|(_, pod)| pod.serves),
+        ) {
+            (None, Some((ordinal, _))) => {
+                let limit = present_limit(&self.address(*ordinal)?, name).await;
+                limit.map_err(|error| Exit::Unavailable.with(error))?
+            }
+            (given, _) => given,
+        };
+        Ok(connections_max.map(|connections_max| PlannedGateways {
+            name,
+            replicas,
+            connections_max,
+        }))
     }
 
     fn address(&self, ordinal: u32) -> Result<Server, Failure> {
@@ -91,18 +157,19 @@ impl Check {
     async fn check(&self) -> Result<String, Failure> {
         let planned = self.planned();
         let (mut pods, mut members, mut silent) = (Pods::new(), Vec::new(), None);
-        let mut asked = BTreeSet::new();
+        let (mut asked, mut gateway_lists) = (BTreeSet::new(), Vec::new());
         let mut next: BTreeSet<u32> = (0..self.replicas.max(ASKED_MIN)).collect();
         while !next.is_empty() {
             let answers = join_all(next.iter().map(|ordinal| self.ask(*ordinal))).await;
             for (ordinal, answer) in next.iter().zip(answers) {
                 match answer? {
-                    PodAnswer::Runs(pod, known) => {
+                    PodAnswer::Runs(pod, known, gateways) => {
                         // A node without a leader may have an old list.
                         if members.is_empty() || (pod.serves && !known.is_empty()) {
                             members = known;
                         }
                         pods.insert(*ordinal, pod);
+                        gateway_lists.push(gateways);
                     }
                     PodAnswer::Absent => {}
                     PodAnswer::Silent(error) => silent = Some(error),
@@ -119,7 +186,14 @@ impl Check {
                 "could not find out whether the cluster runs: {error:#}. Check DNS and network policies. If all nodes are down, skip this check"
             )));
         }
+        // A node that has just started, or has lost the bus, knows too few gateways.
+        let have_room = |planned: PlannedGateways<'_>| {
+            let mut lists = gateway_lists.iter();
+            lists.try_for_each(|gateways| planned.check(gateways))
+        };
+        let gateways = self.planned_gateways(&pods).await?;
         let checked = planned.check(&pods, &members);
+        let checked = checked.and_then(|()| gateways.map_or(Ok(()), have_room));
         checked.map_err(|why| Exit::Broken.because(format!("the change is not safe: {why}")))?;
         Ok(match members.len() {
             0 => "no cluster runs, so the change is safe\n".to_owned(),
@@ -146,10 +220,25 @@ impl Check {
     }
 }
 
+/// The fewest clients that a running gateway of a Deployment accepts.
+async fn present_limit(node: &Server, deployment: &str) -> anyhow::Result<Option<u32>> {
+    let (mut connection, token) = (node.connect().await?, environment::admin_token());
+    let (code, text) = connection
+        .get_with_token("/admin/overview", token.as_ref())
+        .await?;
+    ensure!(code.is_success(), "{}", problem(code, &text));
+    let Limits { gateways } = serde_json::from_str(&text)?;
+    let own = gateways
+        .iter()
+        .filter(|(name, _)| capacity::belongs(name, deployment));
+    Ok(own.filter_map(|(_, limit)| limit.clients_max).min())
+}
+
 /// The responses of one node.
 struct Answers {
     status: (StatusCode, String),
     members: (StatusCode, String),
+    gateways: (StatusCode, String),
     serving: (StatusCode, String),
     readiness: (StatusCode, String),
 }
@@ -164,6 +253,9 @@ impl Answers {
             status: connection.get_with_token("/admin/status", token).await?,
             members: connection
                 .get_with_token("/admin/inspect/nodes", token)
+                .await?,
+            gateways: connection
+                .get_with_token("/admin/inspect/gateways", token)
                 .await?,
         })
     }
@@ -182,22 +274,31 @@ impl Answers {
             one_line(&status.name)
         );
         let serves = self.serving.0.is_success();
-        let (code, text) = &self.members;
-        // A node has no list until it has registered.
-        ensure!(code.is_success() || !serves, "{}", problem(*code, text));
-        let members = match code.is_success() {
-            true => serde_json::from_str::<Nodes>(text)?.nodes,
-            false => Vec::new(),
-        };
+        let members = list(&self.members, serves, |list: Nodes| list.nodes)?;
+        let gateways = list(&self.gateways, serves, |list: Gateways| list.gateways)?;
         let (code, text) = &self.readiness;
         let why = || one_line(text.trim().trim_start_matches("not ready: "));
         let pod = Pod {
             revision: status.revision,
+            cluster: status.cluster_name,
             serves,
             unready: (!code.is_success()).then(why),
         };
-        Ok(PodAnswer::Runs(pod, members))
+        Ok(PodAnswer::Runs(pod, members, gateways))
     }
+}
+
+/// Reads a list of processes. A node has none until it has registered.
+fn list<L: DeserializeOwned, T>(
+    (code, text): &(StatusCode, String),
+    serves: bool,
+    items: impl FnOnce(L) -> Vec<T>,
+) -> anyhow::Result<Vec<T>> {
+    ensure!(code.is_success() || !serves, "{}", problem(*code, text));
+    Ok(match code.is_success() {
+        true => items(serde_json::from_str(text)?),
+        false => Vec::new(),
+    })
 }
 
 /// Whether an error shows that no process runs at an address. The standard library has only the

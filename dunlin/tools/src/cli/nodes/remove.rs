@@ -97,6 +97,7 @@ impl Remove {
             name,
             replicas,
             revision: None,
+            cluster: None,
         };
         let members: Nodes = self.at.parse_answer(&self.at.fetch("nodes")?)?;
         let dropped = members

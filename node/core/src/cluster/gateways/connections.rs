@@ -2,7 +2,8 @@
 //!
 //! An autoscaler removes gateways when the figure is low, so a missing part is an error. A gateway
 //! that was declared dead counts for a minute with its last figure: its clients are still
-//! connected to it, or on their way to other gateways.
+//! connected to it, or on their way to other gateways. A gateway that has announced its stop has
+//! sent its clients away, and counts only while it sends beats.
 
 use proto::id::GatewayId;
 use proto::time::Timestamp;
@@ -11,7 +12,7 @@ use serde::Serialize;
 use super::{FORGET, Gateways, SETTLE, SILENT};
 
 /// The response of `/admin/connections`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 pub struct Connections {
     /// WebSockets and event streams.
     pub connections: u64,
@@ -33,40 +34,63 @@ pub enum Missing {
     All,
 }
 
-impl Gateways {
-    /// Adds up the connections of all gateways.
+/// The last figures of all gateways.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Figures {
+    /// The sum of the gateways that send beats.
+    current: Connections,
+    /// Gateways without a current figure.
+    silent: Vec<GatewayId>,
+    /// Gateways that were declared dead, with their last figures.
+    lost: Vec<(GatewayId, u32)>,
+}
+
+impl Figures {
+    /// Adds up the connections. `stops`: whether a gateway has announced its stop.
     ///
     /// # Errors
     /// [`Missing`].
-    pub fn connections(&self, now: Timestamp) -> Result<Connections, Missing> {
+    pub fn sum(&self, stops: &dyn Fn(&GatewayId) -> bool) -> Result<Connections, Missing> {
+        if let Some(id) = self.silent.iter().find(|id| !stops(id)) {
+            return Err(Missing::Gateway(id.clone()));
+        }
+        let failed = self.lost.iter().filter(|(id, _)| !stops(id));
+        let mut sum = self.current;
+        sum.connections += failed.map(|(_, last)| u64::from(*last)).sum::<u64>();
+        (sum.gateways > 0).then_some(sum).ok_or(Missing::All)
+    }
+}
+
+impl Gateways {
+    /// The connections of all gateways.
+    ///
+    /// # Errors
+    /// [`Missing::Bus`].
+    pub fn connections(&self, now: Timestamp) -> Result<Figures, Missing> {
         let is_settled = self
             .echo
             .is_some_and(|echo| now.since(echo.since) >= SETTLE);
         if !is_settled || !self.receives_echo(now) || self.is_cut_off {
             return Err(Missing::Bus);
         }
-        let (mut connections, mut gateways) = (0, 0);
+        let mut figures = Figures::default();
         for (id, gateway) in &self.known {
             match gateway.beat_at {
                 Some(at) if now.since(at) < SILENT => {
-                    connections += u64::from(gateway.connections);
-                    gateways += 1;
+                    figures.current.connections += u64::from(gateway.connections);
+                    figures.current.gateways += 1;
                 }
                 // It has ended before its first beat.
                 None if now.since(gateway.heard_at) >= SILENT => {}
-                _ => return Err(Missing::Gateway(id.clone())),
+                _ => figures.silent.push(id.clone()),
             }
         }
         for (id, gateway) in &self.lost {
             if now.since(gateway.heard_at) < FORGET && !self.known.contains_key(id) {
-                connections += u64::from(gateway.connections);
+                figures.lost.push((id.clone(), gateway.connections));
             }
         }
-        let sum = Connections {
-            connections,
-            gateways,
-        };
-        (gateways > 0).then_some(sum).ok_or(Missing::All)
+        Ok(figures)
     }
 
     pub(super) fn move_to_lost(&mut self, id: &GatewayId) {
@@ -108,9 +132,8 @@ mod tests {
                 (known.connections, known.beat_at) = (*connections, Some(now));
             }
         }
-        gateways
-            .connections(Timestamp(to))
-            .map(|sum| sum.connections)
+        let figures = gateways.connections(Timestamp(to))?;
+        Ok(figures.sum(&|id| id.as_str() == "stopping")?.connections)
     }
 
     #[test]
@@ -126,6 +149,20 @@ mod tests {
             run(&mut Gateways::default(), (0, 2_000), &[]),
             Err(Missing::All)
         );
+    }
+
+    #[test]
+    fn a_gateway_that_stops_counts_only_while_it_sends_beats() {
+        let (mut gateways, only_a) = (Gateways::default(), [("a", 3)]);
+        assert_eq!(
+            run(&mut gateways, (0, 2_000), &[("a", 3), ("stopping", 4)]),
+            Ok(7)
+        );
+        assert_eq!(run(&mut gateways, (2_500, 4_000), &only_a), Ok(3));
+        let mut gone = Gone::default();
+        gone.declare(1, gateway("stopping"));
+        gateways.lose(&Arc::new(gone));
+        assert_eq!(run(&mut gateways, (4_500, 4_500), &only_a), Ok(3));
     }
 
     #[test]

@@ -210,3 +210,49 @@ fn long_names_are_counted_in_the_headline_and_listed_below() {
             .ends_with("76fk1 and dunlin-gateway-664447648c-76fk2.")
     );
 }
+
+#[test]
+fn clients_may_have_missed_messages_if_gateways_were_full_after_the_end_of_theirs() {
+    let is_named = |period| {
+        let mut world = World::new(3, 2);
+        world.happened(GatewayEvent::Stopped, 1, 1_000);
+        world.gateway("g1").full_periods = vec![period];
+        let named = world.headline()
+            == "Clients lost g3 16 min ago, and other gateways then refused clients for lack of room.";
+        assert_eq!(
+            world.states()[2],
+            if named { Wait } else { Good },
+            "{}",
+            world.headline()
+        );
+        named
+    };
+    let periods = [
+        (2_000, 1_001),
+        (2_000, 1_000),
+        (990, 0),
+        (700, 600),
+        (699, 0),
+    ];
+    assert_eq!(periods.map(is_named), [false, true, true, true, false]);
+}
+
+#[test]
+fn a_gateway_that_stops_or_has_just_started_owes_no_figures() {
+    let calm = "Nothing needs attention.";
+    for (event, secs, headline) in [
+        (GatewayEvent::Stopped, 200, calm),
+        (GatewayEvent::Started, 4, calm),
+        (GatewayEvent::Started, 5, "No figures arrive from g3."),
+    ] {
+        let mut world = World::new(3, 3);
+        world.happened(event, 1, secs);
+        world.members.gateways[2].heard_ms = if event == GatewayEvent::Stopped {
+            3_000
+        } else {
+            0
+        };
+        world.pass(4, "g3");
+        assert_eq!(world.headline(), headline, "{event:?}");
+    }
+}
