@@ -26,7 +26,7 @@ namespaceOverride: ""
 commonLabels: {}
 # Annotations of all objects.
 commonAnnotations: {}
-# Name of the cluster on the bus; by default the base name. Clusters that share a NATS need different names.
+# Name of the cluster on the bus; by default the base name. Clusters that share a NATS need different names. Cannot be changed later.
 cluster: ""
 # Domain of the Kubernetes cluster.
 clusterDomain: cluster.local
@@ -219,7 +219,7 @@ node:
   persistence:
     # Size of each volume: at least twice the memory limit. Cannot be changed later.
     size: 4Gi
-    # Storage class; by default that of the cluster. Cannot be changed later.
+    # Storage class; by default that of the cluster, and `-` for none. Cannot be changed later.
     storageClass: ""
   # Resources of a node. It has one worker for each requested core, rounded up. Half of the memory limit is its memory budget. Without a memory request, Kubernetes requests the limit.
   resources:
@@ -257,8 +257,8 @@ node:
 nats:
   # Whether to install NATS, too.
   enabled: true
-  # Number of NATS servers: 1 or 3.
-  replicas: 1
+  # Number of NATS servers: 1 or 3. By default an installed release keeps its number, and a new one has 3, or 1 with `nats.existingSecret`.
+  replicas: null
   image:
     # Image of nats-server.
     repository: nats
@@ -320,6 +320,14 @@ admin:
   tokens: []
 
 dashboard:
+  # Number of proxies that lead the Service to a node that answers; by default 2. They run where gateways run. With 0, which an image of 0.2.0 needs, the Service leads to all nodes, also to lost ones.
+  replicas: null
+  # Resources of a proxy; by default 10m of CPU and 32Mi, with a limit of 128Mi.
+  resources: {}
+  # Labels of their pods.
+  podLabels: {}
+  # Annotations of their pods.
+  podAnnotations: {}
   service:
     # Annotations of the Service.
     annotations: {}
@@ -345,8 +353,12 @@ dashboard:
     annotations: {}
 
 hooks:
-  # Whether a Job checks before each upgrade and rollback that the nodes keep their majority.
+  # Whether Jobs check each upgrade and rollback before it changes anything: the configuration, the name of the cluster, the majority of the nodes, and the room for clients.
   check: true
+  # Whether that check refuses gateways that cannot hold the present clients.
+  checkClients: true
+  # Whether Helm prints the log of a hook that fails. Do not set it under Flux, whose controller can crash.
+  printLogs: false
   # Whether a Job removes the members that fewer nodes leave behind.
   removeNodes: true
   # Whether a Job keeps the number of gateways when autoscaling begins. It needs a Role for their Deployment.

@@ -4,15 +4,16 @@ import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { createHash } from "node:crypto";
 import { once } from "node:events";
-import { cpSync, writeFileSync } from "node:fs";
+import { cpSync, readdirSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http";
 import { join } from "node:path";
 import { json } from "node:stream/consumers";
 import { test } from "node:test";
 import { promisify } from "node:util";
-import { chart, copy, decoded, find, objects, read, run, temporary, withoutHelm } from "./chart.mjs";
+import { Machine, chart, copy, decoded, find, objects, read, render, run, temporary, withoutHelm } from "./chart.mjs";
 
 const withHelm = (title, body) => test(title, { skip: withoutHelm }, body);
+const withDunlin = (title, body) => test(title, { skip: withoutHelm || (!(process.env.DUNLIN && process.env.NATS_SERVER) && "DUNLIN and NATS_SERVER are not set") }, body);
 const podsOf = (all) => all.map(({ kind, spec }) => (kind === "Pod" ? spec : spec?.template?.spec)).filter(Boolean);
 const containerOf = (object) => object.spec.template.spec.containers[0];
 const variable = (object, wanted) => containerOf(object).env.filter(({ name }) => name === wanted).map(({ value }) => value);
@@ -51,7 +52,7 @@ withHelm("under an autoscaler, replicas are left out unless that would reset the
   assert.equal(find(await objects({ values: { "gateway.replicas": 0 } }), "Deployment", "gateway").spec.replicas, 0);
 });
 
-test("a hook takes replicas out of what was applied", { skip: withoutHelm || (!process.env.DUNLIN && "DUNLIN is not set") }, async (t) => {
+withDunlin("a hook takes replicas out of what was applied", async (t) => {
   const applied = (spec) => ({ "kubectl.kubernetes.io/last-applied-configuration": JSON.stringify({ spec }) });
   const autoscaler = manager("Update", "replicas");
   const before = { managedFields: [manager("Apply", "selector", "replicas"), autoscaler], annotations: applied({ paused: false, replicas: 3 }) };
@@ -104,6 +105,139 @@ withHelm("hooks guard upgrades and rollbacks, and need nothing of the release", 
   assert.equal(find(repair, "Job", "node-finish"), undefined);
 });
 
+/** Runs the hooks that check the configuration, with nothing but the objects of hooks. */
+async function checkConfiguration(t, options) {
+  const hooks = (await objects(options)).filter(({ metadata }) => metadata.annotations?.["helm.sh/hook"] === "pre-upgrade,pre-rollback");
+  const machine = new Machine(hooks);
+  t.after(() => machine.stop());
+  for (const { spec: { template } } of hooks.filter(({ metadata }) => metadata.name.endsWith("-config"))) {
+    const [{ name }] = template.spec.containers;
+    const { words, variables } = await machine.container(template, name);
+    await promisify(execFile)(name === "nats" ? process.env.NATS_SERVER : process.env.DUNLIN, words, { env: variables });
+  }
+}
+
+withDunlin("hooks accept valid configurations before any of their Secrets exists", async (t) => {
+  for (const name of readdirSync(join(chart, "ci")).filter((file) => file.endsWith(".yaml"))) await checkConfiguration(t, { files: [`ci/${name}`] });
+  const [secret, file, env] = [{ secretKeyRef: { name: "later", key: "a" } }, { file: "/vault/a" }, { env: "LATER" }];
+  const keys = { secret, previous_secret: env, public_keys: [secret, file] };
+  const app = (id) => ({
+    id, key: id, secret, previous_secret: file,
+    issuers: [{ issuer: "one", user: "one-{sub}", public_key: secret }, { issuer: "two", user: "two-{sub}", secret: env }],
+    webhooks: [{ name: "a", url: secret, headers: { Authorization: file } }, { name: "b", url: env }],
+    centrifuge: { api_key: secret, tokens: keys, subscription_tokens: keys, proxies: { backend: { url: secret, static_headers: { Authorization: env } } } },
+  });
+  const extraEnv = [{ name: "DUNLIN_BUS_PASSWORD", valueFrom: secret }, { name: "LATER", valueFrom: secret }, { name: "DUNLIN_TRUSTED_PROXIES", value: "$(PROXIES)" }];
+  const extraVolumeMounts = [{ name: "vault", mountPath: "/vault" }];
+  await checkConfiguration(t, { values: { apps: [app("a"), app("b")], gateway: { config: { apps_database: secret }, extraEnv, extraVolumeMounts }, node: { config: { bus_user: file }, extraVolumeMounts } } });
+  await checkConfiguration(t, { values: { apps: [], storedApps: true } });
+});
+
+withDunlin("hooks refuse a mistyped configuration with the message of Dunlin", async (t) => {
+  const app = (settings) => ({ apps: [{ id: "a", key: "b", ...settings }] });
+  for (const [values, stderr] of [
+    [app({ allowed_origin: ["https://a.example"] }), /allowed_origin\b.*allowed_origins/s],
+    [app({ connections_max: { secretKeyRef: { name: "a", key: "b" } } }), /gateway\.toml:\d+/],
+    [app({ previous_secret: { env: "MISTYPED" } }), /variable MISTYPED/],
+    [app({ previous_secret: { file: "/mistyped" } }), /mistyped/],
+    [{ "nats.users.node": "gateway" }, /Duplicate user/],
+    [{ apps: [{ id: "a", key: "b" }, { id: "c", key: "b" }] }, /key/],
+    [{ namespaces: [{ match: "a", history_publication: 1 }] }, /history_publication\b/],
+    [{ "gateway.config.limits": { messages_per_s: 0 } }, /messages_per_s/],
+    [{ "gateway.trustedProxies": "10.0.0.0/80" }, /DUNLIN_TRUSTED_PROXIES/],
+    [{ "node.config.disk_wait": 5 }, /node\.toml.*disk_wait\b/s],
+    [{ "node.extraEnv": [{ name: "DUNLIN_MEMORY_BUDGET", value: "much" }] }, /DUNLIN_MEMORY_BUDGET/],
+  ]) await assert.rejects(checkConfiguration(t, { values }), { stderr });
+});
+
+withHelm("the hook learns how many clients the gateways of a revision can hold", async () => {
+  const planned = async (values) => {
+    const check = find(await objects({ values }), "Job", "node-check");
+    return ["DEPLOYMENT", "GATEWAYS", "CONNECTIONS_MAX"].flatMap((name) => variable(check, `DUNLIN_CHECK_${name}`)).join(" ");
+  };
+  assert.equal(await planned({ "gateway.connectionsMax": 2e6 }), "test-dunlin-gateway 2 2000000");
+  assert.equal(await planned(SCALED), "test-dunlin-gateway 3-20 10000");
+  assert.equal(await planned({ ...SCALED, "gateway.autoscaling.connections": "keda" }), "test-dunlin-gateway 20 10000");
+  assert.equal(await planned({ "gateway.replicas": 0, "gateway.existingSecret": "own" }), "test-dunlin-gateway 0");
+  assert.equal(await planned({ "hooks.checkClients": false }), "");
+  assert.doesNotMatch(await render({ values: { "hooks.check": false } }), /pre-upgrade/);
+});
+
+withHelm("an upgrade that needs a missing Secret is refused, unless the same change may create it", async (t) => {
+  const from = copy(t, "templates/_secrets.tpl", (text) => text.replace(/lookup .* \.name/, "get $.Values.global.secrets .name"));
+  writeFileSync(join(from, "templates/_validate.tpl"), read("templates/_validate.tpl").replace("{{ else }}0{{ end }}", "{{ else }}3{{ end }}"));
+  const upgrade = (values) => render({ from, values: { "global.secrets": { own: { data: { "gateway-password": "", "node-password": "" } } }, ...values } });
+  const variables = (secretKeyRef) => ({ "node.extraEnv": [{ name: "A", valueFrom: { secretKeyRef } }, { name: "B", value: "b" }] });
+  for (const [values, message] of [
+    [{ apps: [{ id: "a", key: "b", secret: { secretKeyRef: { name: "own", key: "a" } } }] }, /apps: the Secret own has no key a/],
+    [{ "nats.existingSecret": "own", "nats.replicas": 3 }, /has no key route-password/],
+    [{ "admin.existingSecret": "other" }, /admin\.existingSecret: there is no Secret other/],
+    [{ "gateway.tls.existingSecret": "other" }, /no Secret other/],
+    [{ "gateway.envFrom": [{ secretRef: { name: "other" } }] }, /gateway\.envFrom/],
+    [{ "nats.extraVolumes": [{ name: "a", secret: { secretName: "other" } }] }, /nats\.extraVolumes/],
+    [variables({ name: "other", key: "a" }), /node\.extraEnv/],
+  ]) {
+    await assert.rejects(upgrade(values), message);
+    await upgrade({ ...values, extraObjects: [{ kind: "ExternalSecret" }] });
+  }
+  await upgrade({ "nats.existingSecret": "own", "gateway.envFrom": [{ secretRef: { name: "own" } }], ...variables({ name: "other", key: "a", optional: true }) });
+  await upgrade(variables({ name: "test-dunlin-tokens", key: "new-token" }));
+});
+
+withHelm("no hook has the annotation that crashes Flux, unless a value asks for it", async () => {
+  assert.doesNotMatch(await render({ values: { ...SCALED, "hooks.finishUpgrade": true } }), /hook-output-log-policy/);
+  assert.match(await render({ values: { "hooks.printLogs": true } }), /hook-output-log-policy: hook-failed/);
+});
+
+withHelm("a release keeps its number of NATS servers, and a new one has three", async (t) => {
+  const from = copy(t, "templates/nats/_config.tpl", (text) => text.replace(/lookup .*\)\)/, ".Values.global.live | default dict"));
+  const live = (replicas) => ({ "global.live": { spec: { replicas } } });
+  const own = { "nats.existingSecret": "own" };
+  for (const [values, servers] of [[{}, 3], [own, 1], [live(1), 1], [live(0), 3], [{ ...live(3), ...own }, 3], [{ ...live(1), "nats.replicas": 3 }, 3]]) {
+    const all = await objects({ from, values });
+    const gateways = find(all, "Deployment", "gateway");
+    const found = [find(all, "StatefulSet", "nats").spec.replicas, variable(gateways, "DUNLIN_BUS")[0].split(",").length];
+    assert.deepEqual(found, [servers, servers], JSON.stringify(values));
+    assert.equal(/until that machine is back/.test(gateways.metadata.annotations["dunlin/warning-nats"]), servers === 1);
+  }
+});
+
+withHelm("a value that the chart overrides gets a warning", async () => {
+  const warning = async (values) => find(await objects({ values }), "Deployment", "gateway").metadata.annotations["dunlin/warning-values"];
+  for (const [values, text] of [
+    [{ "gateway.config.limits.connections_max": 50_000 }, /set gateway\.connectionsMax/],
+    [{ "gateway.config.drain_delay_s": 1 }, /set gateway\.drain\.delaySeconds/],
+    [{ "node.config.zone": "a" }, /DUNLIN_ZONE, which node\.extraEnv/],
+    [{ "node.config.namespaces": [{ match: "a" }] }, /set namespaces/],
+    [{ "gateway.config.workers": 2, "gateway.existingSecret": "own" }, /your gateway\.toml/],
+    [{ "nats.podLabels": { "app.kubernetes.io/name": "a" } }, /nats\.podLabels/],
+  ]) assert.match(await warning(values), text);
+  assert.equal(await warning({ "gateway.config": { workers: 2, trusted_proxies: "none", limits: { messages_per_s: 5 } } }), undefined);
+});
+
+withHelm("load balancers wait until a stopping gateway has ended", async () => {
+  for (const [drain, seconds] of [[{}, 40], [{ delaySeconds: 60, perSecond: 100 }, 175], [{ windowSeconds: 3600 }, 3600]]) {
+    const using = (preset) => objects({ values: { "gateway.drain": drain, "gateway.ingress": { enabled: true, preset } } });
+    const { annotations } = find(await using("alb"), "Ingress", "gateway").metadata;
+    assert.equal(annotations["alb.ingress.kubernetes.io/target-group-attributes"], `deregistration_delay.timeout_seconds=${seconds}`);
+    assert.equal(find(await using("gce"), "BackendConfig", "gateway").spec.connectionDraining.drainingTimeoutSec, seconds);
+  }
+});
+
+withHelm("a storage class of - means none", async () => {
+  const named = async (name) => find(await objects({ values: { "node.persistence.storageClass": name } }), "StatefulSet", "node").spec.volumeClaimTemplates[0].spec.storageClassName;
+  assert.deepEqual(await Promise.all(["", "-", "fast"].map(named)), [undefined, "", "fast"]);
+});
+
+withHelm("the Service of the dashboard leads to proxies, unless the image has none", async () => {
+  for (const [values, component] of [[{}, "dashboard"], [{ "image.tag": "0.20.0" }, "dashboard"], [{ "image.tag": "0.2.0" }, "node"], [{ "dashboard.replicas": 0 }, "node"]]) {
+    const all = await objects({ values });
+    const { selector, publishNotReadyAddresses } = find(all, "Service", "dashboard").spec;
+    const found = [selector["app.kubernetes.io/component"], publishNotReadyAddresses, !find(all, "Deployment", "dashboard")];
+    assert.deepEqual(found, [component, component === "node", component === "node"]);
+  }
+});
+
 withHelm("the defaults of the first chart, which --reuse-values keeps, give the same pods", async (t) => {
   const from = copy(t, "values.yaml", () => read("ci/first-defaults.json"));
   const summary = (all) => [all.map(({ kind, metadata }) => `${kind} ${metadata.name}`), podsOf(all).map((pod) => pod.securityContext)];
@@ -126,7 +260,7 @@ withHelm("KEDA asks the ready nodes with the token for metrics", async () => {
 withHelm("the notes name generated secrets and missing prerequisites", async () => {
   const notes = async (...words) => (await run("install", "test", chart, "--dry-run=client", ...words)).split("\nNOTES:\n")[1];
   const scaled = await notes("--set", "gateway.autoscaling.enabled=true,gateway.autoscaling.connections=adapter,gateway.autoscaling.maxReplicas=50");
-  const expected = [/app app-id/, /the tokens \(/, /passwords of NATS/, /certificates of the nodes/, /metrics-server is/, /prometheus-adapter is/, /podMonitor=true/, /4240Mi/];
+  const expected = [/app app-id/, /the tokens \(/, /passwords of NATS/, /certificates of the nodes/, /metrics-server is/, /prometheus-adapter is/, /podMonitor=true/, /4240Mi/, /extraScopes=\{content:read\}/];
   for (const text of expected) assert.match(scaled, text);
   assert.doesNotMatch(await notes("--values", join(chart, "ci/references.yaml")), /generated|missing|NATS can/);
 });

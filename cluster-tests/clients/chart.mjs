@@ -139,6 +139,7 @@ export class Machine {
   }
 
   #value({ fieldRef, secretKeyRef, resourceFieldRef }, template, pod) {
+    if (secretKeyRef?.optional && !this.#objects.some(({ metadata }) => metadata.name === secretKeyRef.name)) return "";
     if (secretKeyRef) return decoded(this.#named("Secret", secretKeyRef.name), secretKeyRef.key);
     if (resourceFieldRef) return "1";
     if (fieldRef.fieldPath === "metadata.name") return pod;

@@ -76,8 +76,8 @@ withHelm("the linter has no complaints", async () => {
 
 withHelm("the values in the manual are accepted", async () => {
   const page = readFileSync(join(chart, "../../docs/operating/kubernetes.md"), "utf8");
-  const blocks = [...page.matchAll(/^```yaml\n(.*?)^```$/gms)].map(([, text]) => parse(text)[0]);
-  assert.equal(blocks.length, 6);
+  const blocks = [...page.matchAll(/^```yaml\n(.*?)^```$/gms)].map(([, text]) => parse(text)[0]).map((block) => block.spec?.values ?? block);
+  assert.equal(blocks.length, 8);
   for (const values of blocks) await render({ values });
   const withKeda = blocks.find(({ gateway }) => gateway?.autoscaling?.connections === "keda");
   const values = { ...blocks.find(({ admin }) => admin?.existingSecret), ...withKeda };
@@ -111,8 +111,8 @@ withHelm("for Mastodon, nodes and gateways get its variables, and only its strea
 
 withHelm("every port has a rule in a NetworkPolicy", async () => {
   const all = await objects({ files: ["ci/default.yaml"], values: { "nats.replicas": 3 } });
-  for (const name of ["gateway", "node", "nats"]) {
-    const pods = find(all, name === "gateway" ? "Deployment" : "StatefulSet", name).spec.template;
+  for (const name of ["gateway", "dashboard", "node", "nats"]) {
+    const pods = (find(all, "Deployment", name) ?? find(all, "StatefulSet", name)).spec.template;
     const policy = find(all, "NetworkPolicy", name);
     assert.deepEqual(policy.spec.podSelector.matchLabels, pods.metadata.labels);
     const open = policy.spec.ingress.flatMap(({ ports }) => ports.map(({ port }) => port));
@@ -253,6 +253,8 @@ const CHANGED = {
   "gateway.autoscaling.fill": 0.5,
   "node.bootstrapExpect": 1,
   "node.replicas": 5,
+  "nats.replicas": 3,
+  "dashboard.replicas": 3,
   "node.terminationGracePeriodSeconds": 120,
   "node.drainTimeoutSeconds": 30,
   "node.certificates.source": "certManager",

@@ -94,10 +94,30 @@ rollback() { # the autoscaler takes over three gateways, and adds one between an
     dissolve second
 }
 
+crowded() { # a rollback to before autoscaling, whose two gateways cannot hold the clients
+    prepare_autoscaling
+    install
+    show_metrics
+    audience first 280
+    chart "${autoscaled[@]}"
+    becomes 4
+    audience second 60
+    refused_by node-check '340 clients are connected.*hooks.checkClients=false' run_helm rollback $release 1
+    is 4 replicas || fail "the refused rollback has left $(replicas) gateways"
+    # Helm leaves a refused rollback pending, which blocks upgrades.
+    keeps_number 'the return to the deployed revision' run_helm rollback $release 2
+    dissolve second
+    # Four such gateways have 276 places for 280 clients.
+    chart "${autoscaled[@]}" --set gateway.connectionsMax=69 --set hooks.checkClients=false ||
+        fail 'the check cannot be turned off'
+}
+
 older_chart() { # installs or upgrades the release OLDER
     local folder=$log/older/charts/dunlin
-    chart --set-string image.tag="$OLDER"
+    chart --set-string image.tag="$older_tag"
 }
+# Until the next release, the sources have the version of OLDER too.
+older_tag=${OLDER:-}-released
 prepare_older() { # ends the check without an earlier release
     [ -n "${OLDER:-}" ] || { say '  skipped: OLDER is not set' && exit; }
     [ ! -e "$log/older" ] || return 0
@@ -105,8 +125,8 @@ prepare_older() { # ends the check without an earlier release
     mkdir "$log/older"
     git archive "$(scripts/older --commit "$OLDER")" charts | tar -x -C "$log/older"
     cp "$binary" "$log/older/dunlin"
-    scripts/image "$log/older/dunlin" "dunlin:$OLDER" >>"$log/images"
-    $LOAD_IMAGE "target/images/dunlin-$OLDER.tar" >>"$log/images" 2>&1
+    scripts/image "$log/older/dunlin" "dunlin:$older_tag" >>"$log/images"
+    $LOAD_IMAGE "target/images/dunlin-$older_tag.tar" >>"$log/images" 2>&1
 }
 runs() { [ "$({ pods node 'spec.containers[0].image' && echo && pods gateway 'spec.containers[0].image'; } | xargs -n 1 | sort -u)" = "dunlin:$1" ]; }
 
@@ -120,14 +140,12 @@ older() { # from the chart and the binary of OLDER, and back, under an autoscale
     delivers
     audience first 200
     becomes 3
-    # That chart writes the present number of gateways into each revision but the first.
-    older_chart
     keeps_number 'the upgrade' chart
     runs "$version" || fail 'pods of the earlier release are left'
     audience second 80
     becomes 4
     keeps_number 'the rollback' run_helm rollback $release 1
-    runs "$OLDER" || fail 'pods of this version are left'
+    runs "$older_tag" || fail 'pods of this version are left'
     dissolve first
     dissolve second
 }

@@ -31,9 +31,13 @@ stuck() { # the rollback of an upgrade that has stopped at node 2
     during "$(service)" undo_stuck_upgrade
 }
 
-finish() { # under load: the upgrade from OLDER, its rollback, and another upgrade, which a value finishes
+nats_servers() { kube get statefulset $release-nats -o jsonpath='{.spec.replicas}'; }
+
+finish() { # under load: two upgrades from OLDER, their rollback, and another upgrade, which a value finishes
     prepare_older
-    values+=(--set nats.replicas=1)
+    # Version 0.2.0 serves Centrifuge clients only with such a table.
+    values+=(--set-json 'apps=[{"id":"app-id","key":"app-key","centrifuge":{"tokens":{"secret":"token-secret"}}}]')
+    centrifuge+=(--centrifuge-secret token-secret)
     older_chart
     credentials
     delivers
@@ -41,11 +45,13 @@ finish() { # under load: the upgrade from OLDER, its rollback, and another upgra
         "${@:2}" --timeout 10m
         settled
         runs "$1" || fail "not all pods run $1"
+        is 1 nats_servers || fail "the release has had one NATS server, and now has $(nats_servers)"
         say "  all pods run $1"
     }
     back_and_forth() {
         leads_to "$version" chart
-        leads_to "$OLDER" run_helm rollback $release 1
+        leads_to "$version" chart
+        leads_to "$older_tag" run_helm rollback $release 1
         # Without --wait, the hook has to wait for the last gateway and node.
         leads_to "$version" chart --set hooks.finishUpgrade=true
     }
@@ -77,17 +83,14 @@ machines() { # three nodes on two machines
     uncordon
 }
 
-dashboard() { # its Service answers while all nodes are replaced. It includes nodes that start or stop, so the page tries again
-    local url pause
+dashboard() { # loads while all nodes and gateways are replaced, and raises no alarm
+    local url calm='Nothing needs attention|hands over its shards|restarts\. Other nodes serve|has restarted\.|moving to another node'
     url=$(service dashboard):9611
-    get() { $ENTER curl --silent --fail --output /dev/null --max-time 2 --header "Authorization: Bearer $admin" "$url$1"; }
-    visit() { while sleep 0.2; do if get / && get /admin/status; then date +%s.%N; else echo failed; fi; done; }
-    date +%s.%N >"$log/start"
+    visit() { while sleep 0.2; do visit_dashboard "$url" || echo failed; done; }
+    await 60 'a calm dashboard' is 'Nothing needs attention.' visit_dashboard "$url"
     observe visits visit
-    restart statefulset/$release-node
+    restart statefulset/$release-node deployment/$release-gateway deployment/$release-dashboard
     dismiss
-    pause=$(date +%s.%N | cat "$log/start" "$log/visits" - | awk '$1 != "failed" { if (last && $1 - last > most) most = $1 - last; last = $1 }
-        END { printf "%d", most + 0.999 }')
-    say "  $(grep -c failed "$log/visits") of $(wc -l <"$log/visits") visits failed; at most $pause s between two that did not"
-    [ "$pause" -le 15 ] || fail 'at most 15 s were expected'
+    say "  $(grep -c failed "$log/visits") of $(wc -l <"$log/visits") visits failed"
+    ! grep -Ev "$calm" "$log/visits" | sort | uniq -c | grep . || fail 'these are no signs of a healthy rollout'
 }

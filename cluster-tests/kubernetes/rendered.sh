@@ -8,7 +8,7 @@ nats_secret() {
 
 passwords() { # of NATS
     nats_secret
-    install --set nats.existingSecret=nats
+    install --set nats.existingSecret=nats --set nats.replicas=3
     local pod
     for pod in $(pods nats metadata.name); do
         kube logs "$pod" >"$log/nats"
@@ -25,14 +25,13 @@ prepare_rendering() { # a chart that cannot read the cluster must not generate s
     kube create secret generic tokens --from-literal "admin-token=$admin" --from-literal "metrics-token=$metrics" >/dev/null
     make_certificates
     kube create secret generic certificates --from-file "$log/ca.crt" --from-file "$log/tls.crt" --from-file "$log/tls.key" >/dev/null
-    values+=(--set nats.replicas=1 --set nats.existingSecret=nats --set admin.existingSecret=tokens --set admin.plainTokens=true
+    values+=(--set nats.existingSecret=nats --set admin.existingSecret=tokens --set admin.plainTokens=true
         --set node.certificates.source=existingSecret --set node.certificates.existingSecret=certificates
         --set-json 'apps=[{"id":"app-id","key":"app-key","secret":{"secretKeyRef":{"name":"app","key":"secret"}}}]'
         --set hooks.finishUpgrade=true)
 }
-sync() { render "$@" | node cluster-tests/clients/kubernetes/sync.mjs $namespace >"$log/sync" 2>&1; }
+sync() { render "$@" | node cluster-tests/clients/kubernetes/sync.mjs $namespace ${keep_secrets:-} >"$log/sync" 2>&1; }
 must_sync() { sync --set node.replicas="$1" "${@:2}" || fail "$(cat "$log/sync")"; } # NODES [VALUES]
-all_pods() { pods node metadata.uid && pods gateway metadata.uid && pods nats metadata.uid; }
 
 rendered() { # as by Argo CD: nothing is rendered with knowledge of the cluster
     local before
@@ -44,6 +43,7 @@ rendered() { # as by Argo CD: nothing is rendered with knowledge of the cluster
     during "$(service)" must_sync 4
     is "$before" all_pods || fail 'the second sync has replaced pods'
 
+    refused_by gateway-config client_event sync --set node.replicas=4 --set 'apps[0].client_event=true'
     ! sync --set node.replicas=1 || fail 'three of four nodes may leave at once'
     grep -q "^Job/$release-node-check has failed" "$log/sync" || fail "$(cat "$log/sync")"
     is "$before" all_pods || fail 'the refused sync has replaced pods'
@@ -67,4 +67,25 @@ resync() { # rendered manifests leave the number of gateways to the autoscaler
     is "$before" all_pods || fail 'the second sync has replaced pods'
     keeps_number 'a changed setting' must_sync 3 --set gateway.config.activity_timeout_s=60
     dissolve first
+}
+
+grow() { # from the defaults of OLDER to those of this chart, which cannot see that there is one NATS server
+    local before keep_secrets=--keep-secrets
+    prepare_older
+    values+=(--set-json 'apps=[{"id":"app-id","key":"app-key","secret":"app-secret"}]')
+    centrifuge=()
+    folder=$log/older/charts/dunlin must_sync 3 --set-string image.tag="$older_tag"
+    credentials
+    delivers
+    is 1 nats_servers || fail "one NATS server was expected: $(nats_servers)"
+    twice() {
+        must_sync 3
+        settled
+        is 3 nats_servers || fail "three NATS servers were expected: $(nats_servers)"
+        before=$(all_pods)
+        must_sync 3
+        is "$before" all_pods || fail 'the second sync has replaced pods'
+    }
+    during "$(service)" twice
+    grep -q '^announced gaps *0$' "$log/load" || fail "clients had gaps: $(cat "$log/load")"
 }

@@ -7,7 +7,7 @@
 {{- $secret := $nats.existingSecret -}}
 {{- if $nats.enabled }}
 {{- $secret = $secret | default (printf "%s-nats" (include "dunlin.name" $)) }}
-{{- range until (int $nats.replicas) }}
+{{- range until (include "dunlin.nats.replicas" $ | int) }}
 {{- $urls = append $urls (printf "nats://%s:4222" (include "dunlin.host" (list $ "nats" .))) }}
 {{- end }}
 {{- end }}

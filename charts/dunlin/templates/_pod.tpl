@@ -1,7 +1,7 @@
 {{/* Labels and annotations of pods: (list $ "gateway" ANNOTATIONS). */}}
 {{- define "dunlin.pod.metadata" -}}
 {{- $ := index . 0 -}}
-{{- $values := index $.Values (index . 1) -}}
+{{- $values := index $.Values (index . 1) | default dict -}}
 labels: {{- merge (include "dunlin.selector" . | fromYaml) ($values.podLabels | default dict) ($.Values.commonLabels | default dict) | toYaml | nindent 2 }}
 annotations:
   {{- range $name, $text := merge (last .) ($values.podAnnotations | default dict) }}
@@ -47,6 +47,16 @@ tolerations: {{- toYaml . | nindent 2 }}
 {{- toYaml $map }}
 {{- end }}
 
+{{/*
+The anti-affinity that spreads the pods of a label selector over zones and machines. Not topologySpreadConstraints:
+without a label for zones, the scheduler would ignore those for machines, too.
+*/}}
+{{- define "dunlin.pod.apart" -}}
+preferredDuringSchedulingIgnoredDuringExecution:
+  - { weight: 100, podAffinityTerm: { topologyKey: topology.kubernetes.io/zone, labelSelector: {{ toJson . }} } }
+  - { weight: 50, podAffinityTerm: { topologyKey: kubernetes.io/hostname, labelSelector: {{ toJson . }} } }
+{{- end }}
+
 {{/* What the pods of gateways, nodes and NATS have in common: (list $ "gateway"). */}}
 {{- define "dunlin.pod" -}}
 {{- $ := index . 0 -}}
@@ -54,15 +64,10 @@ tolerations: {{- toYaml . | nindent 2 }}
 serviceAccountName: {{ include "dunlin.serviceAccount" $ | quote }}
 automountServiceAccountToken: false
 {{ include "dunlin.pod.basics" . }}
-{{- /* Not topologySpreadConstraints: without a label for zones, the scheduler would ignore those for machines, too. */}}
 {{- $labels := dict "matchLabels" (include "dunlin.selector" . | fromYaml) }}
-{{- $machine := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $labels }}
-{{- $zone := dict "topologyKey" "topology.kubernetes.io/zone" "labelSelector" $labels }}
-{{- $apart := dict "preferredDuringSchedulingIgnoredDuringExecution" (list
-  (dict "weight" 100 "podAffinityTerm" $zone)
-  (dict "weight" 50 "podAffinityTerm" $machine)) }}
+{{- $apart := include "dunlin.pod.apart" $labels | fromYaml }}
 {{- if eq ($values.spread | default "soft") "hard" }}
-{{- $_ := set $apart "requiredDuringSchedulingIgnoredDuringExecution" (list $machine) }}
+{{- $_ := set $apart "requiredDuringSchedulingIgnoredDuringExecution" (list (dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $labels)) }}
 {{- end }}
 affinity: {{- merge (deepCopy ($values.affinity | default dict)) (dict "podAntiAffinity" $apart) | toYaml | nindent 2 }}
 {{- with $values.topologySpreadConstraints }}

@@ -57,9 +57,12 @@
 {{- $errors = append $errors (printf "nats.existingSecret: nats-server cannot read %s, which contains an apostrophe." .) }}
 {{- end }}
 {{- end }}
-{{- if and (gt (int .Values.nats.replicas) 1) (regexMatch "[^-._~+=@:!$&()*;a-zA-Z0-9]" (get $passwords "route-password" | b64dec)) }}
+{{- if and (gt (include "dunlin.nats.replicas" . | int) 1) (regexMatch "[^-._~+=@:!$&()*;a-zA-Z0-9]" (get $passwords "route-password" | b64dec)) }}
 {{- $errors = append $errors "nats.existingSecret: route-password has a character that nats-server cannot use in a URL. Make it with `openssl rand -hex 24`." }}
 {{- end }}
+{{- end }}
+{{- if and $live (include "dunlin.hook.isOn" (list . "check")) }}
+{{- $errors = concat $errors (include "dunlin.missingSecrets" . | fromJsonArray) }}
 {{- end }}
 {{- with .Values.gateway.service }}
 {{- if and .nodePort (eq .type "ClusterIP") }}

@@ -38,6 +38,19 @@ spec:
             matchLabels: {{- include "dunlin.selector" (list . "node") | nindent 14 }}
     - ports: [{ port: admin }]
       from: {{- toYaml $monitoring | nindent 8 }}
+{{- if include "dunlin.dashboard.replicas" . | int }}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {{- include "dunlin.metadata" (list . "dashboard") | nindent 2 }}
+spec:
+  podSelector:
+    matchLabels: {{- include "dunlin.selector" (list . "dashboard") | nindent 6 }}
+  policyTypes: [Ingress]
+  ingress:
+    - ports: [{ port: admin }]
+      from: {{- toYaml $monitoring | nindent 8 }}
+{{- end }}
 {{- if .Values.nats.enabled }}
 ---
 apiVersion: networking.k8s.io/v1

@@ -2,7 +2,9 @@
 // when those are healthy the hooks post-install and post-upgrade. Argo CD cannot tell an installation from an
 // upgrade, so all four run each time. A hook that fails ends the sync, with its log and the exit status 1.
 //
-//   helm template ... | node sync.mjs NAMESPACE
+//   helm template ... | node sync.mjs NAMESPACE [--keep-secrets]
+//
+// With --keep-secrets, Secrets that exist stay as they are, as with `ignoreDifferences` in an Application.
 
 import { execFileSync } from "node:child_process";
 import { readFileSync } from "node:fs";
@@ -33,7 +35,8 @@ async function runHooks(objects, phase) {
 }
 
 const objects = parse(readFileSync(0, "utf8"));
-const plain = objects.filter((object) => annotation(object, "hook").length === 0);
+const isKept = (object) => process.argv[3] === "--keep-secrets" && object.kind === "Secret" && kubectl(["get", nameOf(object), "--ignore-not-found"]) !== "";
+const plain = objects.filter((object) => annotation(object, "hook").length === 0 && !isKept(object));
 await runHooks(objects, "pre");
 console.log(send(["apply"], plain));
 for (const workload of plain.filter(({ kind }) => ["Deployment", "StatefulSet"].includes(kind))) {

@@ -249,7 +249,13 @@ async fn the_helm_chart() -> Result<()> {
 
 #[tokio::test]
 async fn the_helm_chart_in_upgrades_and_on_platforms() -> Result<()> {
-    run_node_test("chart-lifecycle.test.mjs", &[], String::new).await
+    let nats = cluster_tests::nats::binary()?.display().to_string();
+    run_node_test(
+        "chart-lifecycle.test.mjs",
+        &[("NATS_SERVER", nats)],
+        String::new,
+    )
+    .await
 }
 
 #[tokio::test]

@@ -6,6 +6,12 @@
 {{- mergeOverwrite $config $limits (dict "namespaces" .Values.namespaces) | include "dunlin.toml" | trim -}}
 {{- end }}
 
+{{/* The whole configuration file of gateways: (list $ APPS). */}}
+{{- define "dunlin.gateway.file" -}}
+{{- include "dunlin.gateway.config" (first .) }}
+{{ with last . }}{{ include "dunlin.toml" (dict "apps" .) }}{{ end }}
+{{ end }}
+
 {{/*
 Replaces each `secretKeyRef` in a value by the file at which it is mounted, and adds it to a map by its
 path: (list VALUE FOUND). Prints nothing.
@@ -33,6 +39,16 @@ path: (list VALUE FOUND). Prints nothing.
 {{- with .Values.gateway -}}
 {{- max .drain.windowSeconds (divf .connectionsMax .drain.perSecond | ceil) -}}
 {{- end }}
+{{- end }}
+
+{{/* Seconds from the signal until a gateway has ended: accepting for a while, disconnecting all clients, and a reserve. */}}
+{{- define "dunlin.gateway.stop" -}}
+{{- add .Values.gateway.drain.delaySeconds (include "dunlin.gateway.drain" .) 15 -}}
+{{- end }}
+
+{{/* Seconds for which a load balancer keeps the connections of a stopping gateway. Those of AWS and Google allow an hour. */}}
+{{- define "dunlin.gateway.deregistration" -}}
+{{- include "dunlin.gateway.stop" . | min 3600 -}}
 {{- end }}
 
 {{/* Clients per gateway at which the autoscaler adds more gateways. */}}

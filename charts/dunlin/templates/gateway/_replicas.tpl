@@ -32,3 +32,12 @@ revision, which no hook can change. There, a release that has had the field keep
 {{- end }}
 {{- end }}
 {{- end }}
+
+{{/* The gateways that the present clients can count on: a number, or the range of an autoscaler that does not see clients. */}}
+{{- define "dunlin.gateway.planned" -}}
+{{- $scaling := .Values.gateway.autoscaling }}
+{{- with include "dunlin.gateway.replicas" . }}{{ . }}
+{{- else }}
+{{- if eq ($scaling.connections | default "none") "none" }}{{ int $scaling.minReplicas }}-{{ end }}{{ int $scaling.maxReplicas }}
+{{- end }}
+{{- end }}

@@ -24,8 +24,7 @@ spec:
       {{- include "dunlin.pod.metadata" (list . "gateway" (dict "checksum/config" (include "dunlin.gateway.config" . | sha256sum))) | nindent 6 }}
     spec:
       {{- include "dunlin.pod" (list . "gateway") | nindent 6 }}
-      # Accepting for a while, disconnecting all clients, and a reserve.
-      terminationGracePeriodSeconds: {{ add $gateway.drain.delaySeconds (include "dunlin.gateway.drain" .) 15 }}
+      terminationGracePeriodSeconds: {{ include "dunlin.gateway.stop" . }}
       containers:
         - name: gateway
           {{- include "dunlin.container" (list . .Values.image) | nindent 10 }}

@@ -8,7 +8,7 @@
     "alb.ingress.kubernetes.io/target-type" "ip"
     "alb.ingress.kubernetes.io/healthcheck-path" (include "dunlin.gateway.health" $)
     "alb.ingress.kubernetes.io/load-balancer-attributes" "idle_timeout.timeout_seconds=3600"
-    "alb.ingress.kubernetes.io/target-group-attributes" (printf "deregistration_delay.timeout_seconds=%s" (include "dunlin.gateway.drain" $)))
+    "alb.ingress.kubernetes.io/target-group-attributes" (printf "deregistration_delay.timeout_seconds=%s" (include "dunlin.gateway.deregistration" $)))
   "gce" dict
 }}
 {{- $path := .path | default (($.Values.mastodon).enabled | default false | ternary "/api/v1/streaming" "/") }}

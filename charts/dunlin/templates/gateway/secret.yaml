@@ -17,7 +17,7 @@ apiVersion: v1
 kind: Secret
 metadata: {{- include "dunlin.metadata" (list . "gateway") | nindent 2 }}
 data:
-  gateway.toml: {{ printf "%s\n%s\n" (include "dunlin.gateway.config" .) (include "dunlin.toml" (dict "apps" $apps)) | b64enc }}
+  gateway.toml: {{ include "dunlin.gateway.file" (list . $apps) | b64enc }}
   # Each app whose secret is not a reference, as ID:KEY:SECRET, the format of DUNLIN_APP.
   {{- range $name, $value := $credentials }}
   {{ $name }}: {{ $value | b64enc }}

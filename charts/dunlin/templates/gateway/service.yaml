@@ -36,6 +36,6 @@ metadata: {{- include "dunlin.metadata" (list . "gateway") | nindent 2 }}
 spec:
   # Google ends even busy WebSockets after this time.
   timeoutSec: 86400
-  connectionDraining: { drainingTimeoutSec: {{ include "dunlin.gateway.drain" . }} }
+  connectionDraining: { drainingTimeoutSec: {{ include "dunlin.gateway.deregistration" . }} }
   healthCheck: { type: HTTP, port: 6001, requestPath: {{ include "dunlin.gateway.health" $ }} }
 {{- end }}

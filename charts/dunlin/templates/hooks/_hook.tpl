@@ -8,14 +8,16 @@
 {{- $annotations := dict
   "helm.sh/hook" (index . 3)
   "helm.sh/hook-weight" (index . 4 | toString)
-  "helm.sh/hook-output-log-policy" "hook-failed"
   "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" -}}
+{{- /* Not by default: with it, a hook that fails crashes versions 1.4.0 to 1.6.3 of Flux's helm-controller. */ -}}
+{{- if ((first .).Values.hooks).printLogs }}{{ $_ := set $annotations "helm.sh/hook-output-log-policy" "hook-failed" }}{{ end -}}
 {{- include "dunlin.metadata" (list (first .) (index . 1) (index . 2) (dict "annotations" $annotations)) -}}
 {{- end }}
 
 {{/*
 The pod of a hook, which runs where gateways run. Takes a map with `root`, `name`, `args`, and optionally
-`env`, `labels`, and a `serviceAccount` whose token it gets.
+`container` (its name), `image`, `env`, `envFrom`, `labels`, a `secret` for /config, and a `serviceAccount` whose
+token it gets.
 */}}
 {{- define "dunlin.hook.pod" -}}
 {{- $ := .root -}}
@@ -37,14 +39,21 @@ spec:
   {{- end }}
   restartPolicy: Never
   containers:
-    - name: {{ .name }}
-      {{- include "dunlin.container" (list $ $.Values.image) | nindent 6 }}
+    - name: {{ .container | default .name }}
+      {{- include "dunlin.container" (list $ (.image | default $.Values.image)) | nindent 6 }}
       args: {{- toYaml .args | nindent 8 }}
       {{- with .env }}
       env: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- with .envFrom }}
+      envFrom: {{- toYaml . | nindent 8 }}
       {{- end }}
       terminationMessagePolicy: FallbackToLogsOnError
       {{- with $hooks.resources }}
       resources: {{- toYaml . | nindent 8 }}
       {{- end }}
+  {{- with .secret }}
+      volumeMounts: [{ name: config, mountPath: /config, readOnly: true }]
+  volumes: [{ name: config, secret: { secretName: {{ quote . }}, defaultMode: 0440 } }]
+  {{- end }}
 {{- end }}

@@ -9,7 +9,19 @@
 {{- if ne (toString .Values.node.updateStrategy) "OnDelete" }}
 {{- $args = append $args (printf "--revision=%s" (include "dunlin.node.revision" .)) }}
 {{- end }}
-{{- $jobs = append $jobs (dict "name" "check" "events" "pre-upgrade,pre-rollback" "weight" 0 "args" $args) }}
+{{- /* Variables, because an older image refuses unknown flags. */}}
+{{- $env := list }}
+{{- range include "dunlin.variables" (list (include "dunlin.node.env" .) .Values.node) | fromYamlArray }}
+{{- if and (eq .name "DUNLIN_CLUSTER") .value (not (contains "$(" .value)) }}{{ $env = list (dict "name" "DUNLIN_CHECK_CLUSTER" "value" .value) }}{{ end }}
+{{- end }}
+{{- if include "dunlin.hook.isOn" (list . "checkClients") }}
+{{- $env = append $env (dict "name" "DUNLIN_CHECK_DEPLOYMENT" "value" (printf "%s-gateway" (include "dunlin.name" .))) }}
+{{- $env = append $env (dict "name" "DUNLIN_CHECK_GATEWAYS" "value" (include "dunlin.gateway.planned" .)) }}
+{{- if not .Values.gateway.existingSecret }}
+{{- $env = append $env (dict "name" "DUNLIN_CHECK_CONNECTIONS_MAX" "value" (int .Values.gateway.connectionsMax | toString)) }}
+{{- end }}
+{{- end }}
+{{- $jobs = append $jobs (dict "name" "check" "events" "pre-upgrade,pre-rollback" "weight" 0 "args" $args "env" $env) }}
 {{- end }}
 
 {{- /* Members that fewer nodes leave behind would still count as votes. No cluster can shrink to one node. */}}
@@ -32,5 +44,5 @@ metadata: {{- include "dunlin.hook.metadata" (list $ "node" .name .events .weigh
 spec:
   # The commands try again by themselves.
   backoffLimit: 0
-  template: {{- include "dunlin.hook.pod" (dict "root" $ "name" .name "args" .args "env" (list (dict "name" "DUNLIN_ADMIN_TOKEN" "valueFrom" $token))) | nindent 4 }}
+  template: {{- include "dunlin.hook.pod" (dict "root" $ "name" .name "args" .args "env" (prepend (.env | default list) (dict "name" "DUNLIN_ADMIN_TOKEN" "valueFrom" $token))) | nindent 4 }}
 {{- end }}

@@ -1,3 +1,15 @@
+{{/*
+The number of NATS servers. By default an installed release keeps its number. Three servers need
+`route-password`, which an own Secret may lack.
+*/}}
+{{- define "dunlin.nats.replicas" -}}
+{{- if .Values.nats.replicas }}{{ int .Values.nats.replicas }}
+{{- else }}
+{{- $live := lookup "apps/v1" "StatefulSet" (include "dunlin.namespace" .) (printf "%s-nats" (include "dunlin.name" .)) }}
+{{- ($live.spec).replicas | default (empty .Values.nats.existingSecret | ternary 3 1) | int }}
+{{- end }}
+{{- end }}
+
 {{/* Configuration of the embedded NATS. It has no passwords: nats-server reads them from its environment. */}}
 {{- define "dunlin.nats.config" -}}
 {{- $subjects := printf "dunlin.%s" (include "dunlin.cluster" .) -}}
@@ -27,7 +39,7 @@ authorization {
     }
   ]
 }
-{{- if gt (int .Values.nats.replicas) 1 }}
+{{- if gt (include "dunlin.nats.replicas" . | int) 1 }}
 
 cluster {
   name: {{ include "dunlin.name" . | quote }}
@@ -39,7 +51,7 @@ cluster {
 
 {{- define "dunlin.nats.env" -}}
 {{- $nats := .Values.nats }}
-{{- range gt (int $nats.replicas) 1 | ternary (list "gateway" "node" "route") (list "gateway" "node") }}
+{{- range gt (include "dunlin.nats.replicas" . | int) 1 | ternary (list "gateway" "node" "route") (list "gateway" "node") }}
 - name: {{ upper . }}_SECRET
   valueFrom: { secretKeyRef: { name: {{ $nats.existingSecret | default (printf "%s-nats" (include "dunlin.name" $)) | quote }}, key: {{ . }}-password } }
 # nats-server parses a variable as configuration, so 1e9 would be a number without the quotes.

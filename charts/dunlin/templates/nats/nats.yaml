@@ -1,6 +1,7 @@
 {{- if .Values.nats.enabled }}
 {{- $nats := .Values.nats }}
 {{- $name := printf "%s-nats" (include "dunlin.name" .) }}
+{{- $replicas := include "dunlin.nats.replicas" . | int }}
 {{- if not $nats.existingSecret }}
 {{- $old := (lookup "v1" "Secret" (include "dunlin.namespace" .) $name).data | default dict }}
 apiVersion: v1
@@ -42,7 +43,9 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata: {{- include "dunlin.metadata" (list . "nats") | nindent 2 }}
 spec:
-  replicas: {{ $nats.replicas }}
+  replicas: {{ $replicas }}
+  # A server is ready before it has routes to the others.
+  minReadySeconds: 5
   serviceName: {{ $name }}
   podManagementPolicy: Parallel
   selector:
@@ -58,8 +61,8 @@ spec:
           {{- include "dunlin.container" (list . $nats.image) | nindent 10 }}
           args:
             - --config=/config/nats.conf
-            {{- if gt (int $nats.replicas) 1 }}
-            - --routes={{ range $n := until (int $nats.replicas) }}{{ if $n }},{{ end }}nats://route:$(ROUTE_SECRET)@{{ include "dunlin.host" (list $ "nats" $n) }}:6222{{ end }}
+            {{- if gt $replicas 1 }}
+            - --routes={{ range $n := until $replicas }}{{ if $n }},{{ end }}nats://route:$(ROUTE_SECRET)@{{ include "dunlin.host" (list $ "nats" $n) }}:6222{{ end }}
             {{- end }}
           env: {{- include "dunlin.variables" (list (include "dunlin.nats.env" .) $nats) | nindent 12 }}
           ports:

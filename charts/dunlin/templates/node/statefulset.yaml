@@ -27,6 +27,6 @@ spec:
       spec:
         accessModes: [ReadWriteOnce]
         {{- with $node.persistence.storageClass }}
-        storageClassName: {{ quote . }}
+        storageClassName: {{ eq . "-" | ternary "" . | quote }}
         {{- end }}
         resources: { requests: { storage: {{ quote $node.persistence.size }} } }

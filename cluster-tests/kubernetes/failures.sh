@@ -1,0 +1,76 @@
+# Checks of scripts/kubernetes about an operator's mistakes, and about lost machines.
+
+all_pods() { pods node metadata.uid && pods gateway metadata.uid && pods nats metadata.uid; }
+# Everything that a refused change must leave as it is.
+installed() { all_pods && secret gateway gateway.toml && kube get statefulsets,deployments -o jsonpath='{.items[*].spec.template}'; }
+
+refused_by() { # JOB TEXT COMMAND...: the command fails, the log of the Job has the text, and nothing has changed
+    local before
+    before=$(installed)
+    ! "${@:3}" || fail "$1 has not refused: $2"
+    kube logs "job/$release-$1" >"$log/refused"
+    grep -q "$2" "$log/refused" || fail "$1 does not say '$2': $(cat "$log/refused")"
+    is "$before" installed || fail "something has changed although $1 has refused"
+    say "  $(tail -n 1 "$log/refused" | cut -c 1-200)"
+}
+
+typo() {
+    mistype() {
+        local before
+        refused_by gateway-config allowed_origin chart --wait --set-json 'apps=[{"id":"app-id","key":"app-key","allowed_origin":["https://shop.example.com"]}]'
+        refused_by gateway-config history_publication chart --set-json 'namespaces=[{"match":"a-*","history_publication":1}]'
+        refused_by node-config 'disk_wait' chart --set node.config.disk_wait=5
+        refused_by nats-config 'Duplicate user' chart --set nats.users.node=gateway
+        refused_by node-check 'would be called other' chart --set cluster=other
+        before=$(installed)
+        ! chart --set-json 'apps=[{"id":"app-id","key":"app-key","secret":{"secretKeyRef":{"name":"mistyped","key":"a"}}}]' || fail 'a missing Secret is accepted'
+        tail -n 5 "$log/helm" | grep -q 'no Secret mistyped' || fail "$(tail -n 5 "$log/helm")"
+        is "$before" installed || fail 'something has changed although a Secret is missing'
+        chart
+    }
+    during "$(service)" mistype
+}
+
+visit_dashboard() { # prints its headline, or fails
+    local get=(curl --silent --fail --max-time 5 --header "Authorization: Bearer $admin")
+    $ENTER "${get[@]}" --output /dev/null "$1/" && $ENTER "${get[@]}" "$1/admin/findings" | sed 's/^{"headline":"\([^"]*\)".*/\1\n/'
+}
+
+power() { # each machine in turn, with the default values
+    [ -n "${POWER_OFF:-}" ] || { say '  skipped: POWER_OFF is not set' && return; }
+    local machine surviving dashboard longest
+    install
+    dashboard=$(service dashboard):9611
+    off() {
+        local other lost
+        other=$(pods node spec.nodeName | xargs -n 1 | grep -vx "$machine" | head -n 1)
+        lost=$(kube get pods --field-selector "spec.nodeName=$machine" -o name)
+        $POWER_OFF "$machine" >>"$log/power" 2>&1
+        kubectl wait --for=condition=Ready=Unknown --timeout=80s "node/$machine" >/dev/null
+        kube wait --for=condition=Ready=False --timeout=30s $lost >/dev/null
+        # Two of three nodes are left: none of them may be evicted.
+        ! kubectl drain "$other" --ignore-daemonsets --delete-emptydir-data --pod-selector app.kubernetes.io/component=node \
+            --timeout 5s >"$log/refused" 2>&1 || fail 'a second node could be evicted'
+        grep -q 'disruption budget' "$log/refused" || fail "the drain failed for another reason: $(cat "$log/refused")"
+        uncordon
+        for _ in $(seq 40); do visit_dashboard "$dashboard" >"$log/headline" || fail 'the dashboard has not loaded'; done
+        say "  the dashboard has loaded 40 times: $(cat "$log/headline")"
+    }
+    for machine in $(pods node spec.nodeName); do
+        surviving=$(kube get pods -l app.kubernetes.io/component=gateway -o jsonpath='{range .items[*]}{.spec.nodeName} http://{.status.podIP}:6001{"\n"}{end}' |
+            grep -v "^$machine " | cut -d' ' -f2 | paste -sd,)
+        background pauses env DUNLIN_URL="${surviving%%,*}" DUNLIN_URLS="$surviving" PUSHER_APP_SECRET="${app#*:*:}" node cluster-tests/clients/kubernetes/pauses.mjs
+        await 30 'a message in each channel' grep -qs '^served' "$log/pauses"
+        during "$surviving" off
+        grep -q '^announced gaps *0$' "$log/load" || fail "clients had gaps: $(cat "$log/load")"
+        stop pauses
+        longest=$(tail -n 1 "$log/pauses")
+        say "  without $machine, the longest pause of a channel was $longest ms"
+        [ "$longest" -le 15000 ] || fail 'at most 15 s were expected'
+        $POWER_ON "$machine" >>"$log/power" 2>&1
+        kubectl wait --for=condition=Ready --timeout=80s "node/$machine" >/dev/null
+        settled
+        await 120 'a protected cluster' is_protected
+    done
+}
+is_protected() { ask status --can-restart >/dev/null 2>&1; }
