@@ -181,12 +181,7 @@ async fn a_browser_behind_a_proxy_goes_through_every_kind_of_restart() -> Result
 }
 
 #[tokio::test]
-async fn the_services_of_the_compose_file_form_a_cluster() -> Result<()> {
-    let nats = cluster_tests::nats::NatsServer::start().await?;
-    run_node_test(
-        "compose.test.mjs",
-        &[("NATS_ADDRESS", nats.address())],
-        String::new,
-    )
-    .await
+async fn the_compose_files_and_the_dockerfile() -> Result<()> {
+    let nats = cluster_tests::nats::binary()?.display().to_string();
+    run_node_test("compose.test.mjs", &[("NATS_SERVER", nats)], String::new).await
 }

@@ -1,0 +1,14 @@
+# Builds the image that `make image` builds, for the architecture of this machine:
+#   docker build --tag dunlin:0.2.0 .
+FROM rust:1.95.0-bookworm AS build
+WORKDIR /source
+COPY . .
+RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/source/target \
+    scripts/image --folder /image
+
+FROM scratch
+COPY --from=build /image/system/ /
+COPY --from=build --chown=65532:65532 /image/volumes/ /
+USER 65532:65532
+ENV BIND=0.0.0.0
+ENTRYPOINT ["/usr/bin/dunlin"]
