@@ -11,7 +11,7 @@ refused_by() { # JOB TEXT COMMAND...: the command fails, the log of the Job has 
     kube logs "job/$release-$1" >"$log/refused"
     grep -q "$2" "$log/refused" || fail "$1 does not say '$2': $(cat "$log/refused")"
     is "$before" installed || fail "something has changed although $1 has refused"
-    say "  $(tail -n 1 "$log/refused" | cut -c 1-200)"
+    say "  $(grep "$2" "$log/refused" | tail -n 1 | cut -c 1-200)"
 }
 
 typo() {

@@ -11,10 +11,11 @@ use cluster_tests::{eventually, lasts, pace};
 use super::process_conditions::status_names;
 
 /// The parts of headlines that a healthy rollout may cause.
-const CALM: [&str; 5] = [
+const CALM: [&str; 6] = [
     "Nothing needs attention.",
     "hands over its shards.",
     "restarts. Other nodes serve all shards.",
+    "restarts. The other nodes elect a leader.",
     "has restarted. Shards are moving.",
     "moving to another node.",
 ];
@@ -23,7 +24,15 @@ const CALM: [&str; 5] = [
 async fn a_rolling_restart_raises_no_alarming_headline() -> Result<()> {
     let mut cluster = Cluster::start().await?;
     cluster.protected().await;
-    let admin = cluster.node("n1").admin.clone();
+    let leader = cluster.leader().await?;
+    let mut others = Vec::from_iter(
+        cluster
+            .nodes
+            .keys()
+            .filter(|name| **name != leader)
+            .cloned(),
+    );
+    let admin = cluster.node(&others.remove(0)).admin.clone();
     status_names(&admin, &[CALM[0]]).await;
     let mut headlines = BTreeSet::new();
     let watch = async {
@@ -33,7 +42,7 @@ async fn a_rolling_restart_raises_no_alarming_headline() -> Result<()> {
         }
     };
     let roll = async {
-        for name in ["n3", "n2"] {
+        for name in [&leader, &others[0]] {
             let mut node = cluster.nodes.remove(name).context("it runs")?;
             node.terminate().await?;
             status_names(&admin, &[&format!("{name} restarts.")]).await;
@@ -49,7 +58,7 @@ async fn a_rolling_restart_raises_no_alarming_headline() -> Result<()> {
         anyhow::Ok(())
     };
     tokio::select! {
-        () = watch => anyhow::bail!("n1 does not answer"),
+        () = watch => anyhow::bail!("the node that stays does not answer"),
         rolled = roll => rolled?,
     }
     headlines.retain(|headline| !CALM.iter().any(|calm| headline.contains(calm)));

@@ -16,6 +16,8 @@ const NODE_AWAY: Duration = Duration::from_secs(180);
 const GATEWAY_DRAINS: Duration = Duration::from_secs(3_600);
 /// For how long after its start a node gets its shards back.
 const NODE_RETURNS: Duration = Duration::from_secs(120);
+/// The time from the last move of a node's shards until it has ended, and another node leads.
+const ELECTION: Duration = Duration::from_secs(10);
 /// The time in which a new process answers a request for vitals.
 const FIRST_VITALS: Duration = Duration::from_secs(5);
 
@@ -26,6 +28,14 @@ impl ClusterView<'_> {
         let is_silent = !self.responds(node) || self.board.node(&node.name).is_none();
         let is_away = node.shards == 0 && self.has_begun_to_drain(node);
         is_silent && (is_away || self.has_returned(node, FIRST_VITALS))
+    }
+
+    /// Whether a node has handed over its last shards within the time of an election.
+    pub(crate) fn has_just_stopped(&self, node: &NodeInfo) -> bool {
+        let is_recent = |kind| self.has_event(kind, node, ELECTION);
+        node.shards == 0
+            && self.has_begun_to_drain(node)
+            && (is_recent(EventKind::Drains) || is_recent(EventKind::Moved))
     }
 
     /// The sentence about the nodes that hand over their shards, or get them back.

@@ -150,6 +150,24 @@ fn a_node_that_has_announced_its_stop_restarts() {
 }
 
 #[test]
+fn an_election_after_a_planned_stop_is_expected_for_ten_seconds() {
+    for (secs, headline) in [
+        (9, "n3 restarts. The other nodes elect a leader."),
+        (10, "The nodes have no leader."),
+    ] {
+        let mut world = drained(60);
+        world
+            .journal
+            .add_event(&event(EventKind::Moved, "n3", "n1", secs));
+        world.members.nodes[0].role = "voter".into();
+        assert_eq!(
+            (world.headline().as_str(), world.states()[0]),
+            (headline, Unknown)
+        );
+    }
+}
+
+#[test]
 fn a_node_that_stays_away_after_its_stop_does_not_respond() {
     let mut world = drained(180);
     world.kill(2);
