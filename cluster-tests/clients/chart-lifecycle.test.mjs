@@ -133,6 +133,24 @@ withDunlin("hooks accept valid configurations before any of their Secrets exists
   await checkConfiguration(t, { values: { apps: [], storedApps: true } });
 });
 
+withDunlin("hooks accept a login for NATS from files and composed variables", async (t) => {
+  const variables = (all) => Object.entries(all).map(([name, value]) => ({ name: `DUNLIN_BUS_${name}`, value }));
+  const check = (own) => {
+    const pod = { ...own, extraVolumeMounts: [{ name: "vault", mountPath: "/vault" }] };
+    return checkConfiguration(t, { values: { nats: { enabled: false, urls: ["nats://127.0.0.1:1"] }, gateway: pod, node: pod } });
+  };
+  await check({ config: { bus_user: "a", bus_password_file: "/vault/a" } });
+  await check({ extraEnv: variables({ USER: "a", PASSWORD_FILE: "/vault/a" }) });
+  await check({ extraEnv: variables({ USER: "a", PASSWORD: "$(A)", CERT: "/vault/a", KEY: "$(B)/a" }) });
+  await assert.rejects(check({ config: { bus_user: "a", bus_password_file: "/mistyped" } }), { stderr: /mistyped/ });
+});
+
+withHelm("a request above its limit is refused before Kubernetes applies a part of the change", async () => {
+  const rendered = (name, request, limit) => render({ values: { "gateway.resources": { requests: { [name]: request }, limits: { [name]: limit } } } });
+  for (const fitting of [["memory", "1024Mi", "1Gi"], ["memory", 1e9, "1G"], ["cpu", "100m", 0.1], ["memory", "8Gi", null]]) await rendered(...fitting);
+  for (const above of [["memory", "1Gi", "1G"], ["memory", "256Mi", "512m"], ["cpu", 1.5, "1499m"]]) await assert.rejects(rendered(...above), /above the limit/);
+});
+
 withDunlin("hooks refuse a mistyped configuration with the message of Dunlin", async (t) => {
   const app = (settings) => ({ apps: [{ id: "a", key: "b", ...settings }] });
   for (const [values, stderr] of [

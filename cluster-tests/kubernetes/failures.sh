@@ -14,19 +14,29 @@ refused_by() { # JOB TEXT COMMAND...: the command fails, the log of the Job has 
     say "  $(grep "$2" "$log/refused" | tail -n 1 | cut -c 1-200)"
 }
 
+not_rendered() { # TEXT VALUES...: Helm refuses the values with this text, and nothing has changed
+    local before
+    before=$(installed)
+    ! chart "${@:2}" || fail "Helm has not refused: $1"
+    tail -n 2 "$log/helm" | grep -q "$1" || fail "Helm does not say '$1': $(tail -n 5 "$log/helm")"
+    is "$before" installed || fail "something has changed although Helm has refused: $1"
+}
+
 typo() {
     mistype() {
-        local before
         refused_by gateway-config allowed_origin chart --wait --set-json 'apps=[{"id":"app-id","key":"app-key","allowed_origin":["https://shop.example.com"]}]'
         refused_by gateway-config history_publication chart --set-json 'namespaces=[{"match":"a-*","history_publication":1}]'
         refused_by node-config 'disk_wait' chart --set node.config.disk_wait=5
         refused_by nats-config 'Duplicate user' chart --set nats.users.node=gateway
         refused_by node-check 'would be called other' chart --set cluster=other
-        before=$(installed)
-        ! chart --set-json 'apps=[{"id":"app-id","key":"app-key","secret":{"secretKeyRef":{"name":"mistyped","key":"a"}}}]' || fail 'a missing Secret is accepted'
-        tail -n 5 "$log/helm" | grep -q 'no Secret mistyped' || fail "$(tail -n 5 "$log/helm")"
-        is "$before" installed || fail 'something has changed although a Secret is missing'
-        chart
+        not_rendered 'no Secret mistyped' --set-json 'apps=[{"id":"app-id","key":"app-key","secret":{"secretKeyRef":{"name":"mistyped","key":"a"}}}]'
+        not_rendered 'no Secret mistyped' --set-json 'node.extraVolumes=[{"name":"a","secret":{"secretName":"mistyped"}}]'
+        not_rendered 'no ConfigMap mistyped' --set 'node.envFrom[0].configMapRef.name=mistyped'
+        kube create secret generic only-admin --from-literal "admin-token=$admin" >/dev/null
+        not_rendered 'no key metrics-token' --set admin.existingSecret=only-admin --set admin.plainTokens=true
+        not_rendered 'Keep 4Gi' --set node.persistence.size=8Gi --set gateway.podLabels.changed=too
+        not_rendered 'persistence.storageClass' --set node.persistence.storageClass=fast
+        chart --set node.persistence.size=4096Mi
     }
     during "$(service)" mistype
 }

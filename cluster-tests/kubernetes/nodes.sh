@@ -84,7 +84,7 @@ machines() { # three nodes on two machines
 }
 
 dashboard() { # loads while all nodes and gateways are replaced, and raises no alarm
-    local url calm='Nothing needs attention|hands over its shards|restarts\. Other nodes serve|elect a leader|has restarted\.|moving to another node'
+    local url calm='Nothing needs attention|hands over its shards|restarts\. Other nodes serve|elect a leader|has restarted\.|still have the earlier settings|moving to another node'
     url=$(service dashboard):9611
     visit() { while sleep 0.2; do visit_dashboard "$url" || echo failed; done; }
     await 60 'a calm dashboard' is 'Nothing needs attention.' visit_dashboard "$url"

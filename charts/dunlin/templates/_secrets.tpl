@@ -1,4 +1,4 @@
-{{/* The keys of the operator's own Secrets without which pods do not start, as a list in YAML. An empty key means any. */}}
+{{/* The keys of the operator's own Secrets and ConfigMaps without which pods do not start, as a list in YAML. An empty key means any. */}}
 {{- define "dunlin.ownSecrets" -}}
 {{- $needed := list }}
 {{- with .Values.gateway.existingSecret }}
@@ -11,7 +11,9 @@
 {{- end }}
 {{- end }}
 {{- with (.Values.admin).existingSecret }}
-{{- $needed = append $needed (list "admin.existingSecret" . (empty $.Values.admin.plainTokens | ternary "admin-tokens" "admin-token")) }}
+{{- $keys := list "admin-token" "metrics-token" }}
+{{- range $.Values.admin.tokens }}{{ if not .sha256 }}{{ $keys = append $keys (printf "%s-token" .name) }}{{ end }}{{ end }}
+{{- $needed = append $needed (concat (list "admin.existingSecret" .) (empty $.Values.admin.plainTokens | ternary (list "admin-tokens") $keys)) }}
 {{- end }}
 {{- with .Values.nats.existingSecret }}
 {{- $keys := empty $.Values.nats.credentialsFiles | ternary (list "gateway-password" "node-password") (list "gateway.creds" "node.creds") }}
@@ -28,22 +30,22 @@
 {{- end }}
 {{- range $role := .Values.nats.enabled | ternary (list "gateway" "node" "nats") (list "gateway" "node") }}
 {{- $values := index $.Values $role }}
-{{- $sources := dict "extraEnv" list "envFrom" list "extraVolumes" list }}
-{{- range $values.extraEnv }}{{ $_ := set $sources "extraEnv" (append $sources.extraEnv (.valueFrom).secretKeyRef) }}{{ end }}
-{{- range $values.envFrom }}{{ $_ := set $sources "envFrom" (append $sources.envFrom .secretRef) }}{{ end }}
-{{- range $values.extraVolumes }}{{ $_ := set $sources "extraVolumes" (append $sources.extraVolumes .secret) }}{{ end }}
-{{- range $value, $references := $sources }}
-{{- range compact $references }}
-{{- /* The chart's own Secrets can get the key in this change. */}}
-{{- $name := .name | default .secretName | toString }}
+{{- range $value := tuple "extraEnv" "envFrom" "extraVolumes" }}
+{{- range $item := index $values $value }}
+{{- range $field, $reference := pick ($item.valueFrom | default $item) "secretKeyRef" "secretRef" "secret" "configMapKeyRef" "configMapRef" "configMap" }}
+{{- /* The chart's own objects can get the key in this change. */}}
+{{- $name := ($reference).name | default ($reference).secretName | toString }}
 {{- $isOfChart := regexMatch (printf "^%s-(gateway|nats|tokens|node-certificates)$" (include "dunlin.name" $)) $name }}
-{{- if not (or .optional $isOfChart) }}{{ $needed = append $needed (list (printf "%s.%s" $role $value) $name (.key | default "")) }}{{ end }}
+{{- if and $reference (not $reference.optional) (not $isOfChart) }}
+- {{ dict "kind" (hasPrefix "secret" $field | ternary "Secret" "ConfigMap") "value" (printf "%s.%s" $role $value) "name" $name "key" ($reference.key | default "" | toString) | toJson }}
+{{- end }}
+{{- end }}
 {{- end }}
 {{- end }}
 {{- end }}
 {{- range $entry := $needed }}
 {{- range slice $entry 2 }}
-- {{ dict "value" (index $entry 0) "name" (index $entry 1 | toString) "key" (toString .) | toJson }}
+- {{ dict "kind" "Secret" "value" (index $entry 0) "name" (index $entry 1 | toString) "key" (toString .) | toJson }}
 {{- end }}
 {{- end }}
 {{- end }}
@@ -56,11 +58,11 @@
 {{- end }}
 {{- $missing := list }}
 {{- range empty $mayCreate | ternary (include "dunlin.ownSecrets" . | fromYamlArray) list }}
-{{- $secret := lookup "v1" "Secret" (include "dunlin.namespace" $) .name }}
-{{- if not $secret }}
-{{- $missing = append $missing (printf "%s: there is no Secret %s, so pods would not start. Create it first." .value .name) }}
-{{- else if and .key (not (hasKey ($secret.data | default dict) .key)) }}
-{{- $missing = append $missing (printf "%s: the Secret %s has no key %s, so pods would not start. Add it first." .value .name .key) }}
+{{- $object := lookup "v1" .kind (include "dunlin.namespace" $) .name }}
+{{- if not $object }}
+{{- $missing = append $missing (printf "%s: there is no %s %s, so pods would not start. Create it first." .value .kind .name) }}
+{{- else if and .key (not (hasKey ($object.data | default dict) .key)) }}
+{{- $missing = append $missing (printf "%s: the %s %s has no key %s, so pods would not start. Add it first." .value .kind .name .key) }}
 {{- end }}
 {{- end }}
 {{- uniq $missing | toJson }}

@@ -61,8 +61,9 @@
 {{- $errors = append $errors "nats.existingSecret: route-password has a character that nats-server cannot use in a URL. Make it with `openssl rand -hex 24`." }}
 {{- end }}
 {{- end }}
-{{- if and $live (include "dunlin.hook.isOn" (list . "check")) }}
-{{- $errors = concat $errors (include "dunlin.missingSecrets" . | fromJsonArray) }}
+{{- if include "dunlin.hook.isOn" (list . "check") }}
+{{- $errors = concat $errors (include "dunlin.rejectedValues" . | fromJsonArray) }}
+{{- if $live }}{{ $errors = concat $errors (include "dunlin.missingSecrets" . | fromJsonArray) }}{{ end }}
 {{- end }}
 {{- with .Values.gateway.service }}
 {{- if and .nodePort (eq .type "ClusterIP") }}

@@ -44,6 +44,13 @@ Prints nothing.
 {{- end }}
 {{- end }}
 
+{{/* Points the path of a password at a stand-in, if pods can read it: (list $ "gateway" MAP KEY). Prints nothing. */}}
+{{- define "dunlin.hook.passwordFile" -}}
+{{- $map := index . 2 | default dict -}}
+{{- $path := get $map (last .) -}}
+{{- if and $path (include "dunlin.hook.canRead" (list (first .) (index . 1) (dict "file" $path))) }}{{ $_ := set $map (last .) "/config/stand-in" }}{{ end }}
+{{- end }}
+
 {{/* Marks the Secret or ConfigMap of a variable, or of an entry of `envFrom`, as optional. Prints nothing. */}}
 {{- define "dunlin.hook.optional" -}}
 {{- range pick (. | default dict) "secretKeyRef" "configMapKeyRef" "secretRef" "configMapRef" }}{{ $_ := set . "optional" true }}{{ end }}

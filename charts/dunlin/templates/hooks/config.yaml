@@ -6,6 +6,12 @@
 {{- $files := dict }}
 {{- include "dunlin.hook.standIns" (list . "gateway" (list $values.apps $values.gateway.config) "" $files) }}
 {{- include "dunlin.hook.standIns" (list . "node" $values.node.config "" $files) }}
+{{- $_ := set $files "stand-in" "stand-in" }}
+{{- range $role := tuple "gateway" "node" }}
+{{- $own := index $values $role }}
+{{- include "dunlin.hook.passwordFile" (list $ $role $own.config "bus_password_file") }}
+{{- range $own.extraEnv }}{{ if eq .name "DUNLIN_BUS_PASSWORD_FILE" }}{{ include "dunlin.hook.passwordFile" (list $ $role . "value") }}{{ end }}{{ end }}
+{{- end }}
 {{- range $values.apps }}{{ $_ := set . "secret" (.secret | default (sha256sum .id)) }}{{ end }}
 {{- $_ := set $files "gateway.toml" (empty $values.gateway.existingSecret | ternary (include "dunlin.gateway.file" (list $root $values.apps)) "") }}
 {{- $_ := set $files "node.toml" (include "dunlin.node.config" $root) }}
@@ -19,9 +25,15 @@ data:
   {{- end }}
 {{- range $role := .Values.nats.enabled | ternary (list "gateway" "node" "nats") (list "gateway" "node") }}
 {{- $own := index $values $role }}
-{{- /* A variable that is made of others may lack them here. */}}
+{{- /* A variable that is made of others may lack them here. One that is half of a pair must stay. */}}
 {{- $extra := list }}
-{{- range $own.extraEnv }}{{ if not (contains "$(" (toString .value)) }}{{ $extra = append $extra . }}{{ end }}{{ end }}
+{{- range $own.extraEnv }}
+{{- $isComposed := contains "$(" (toString .value) }}
+{{- if and (or $isComposed .valueFrom) (regexMatch "^DUNLIN_(BUS_(USER|PASSWORD|PASSWORD_FILE|CERT|KEY)|TLS_(CERT|KEY))$" .name) }}
+{{- $extra = append $extra (dict "name" .name "value" "/config/stand-in") }}
+{{- else if not $isComposed }}{{ $extra = append $extra . }}
+{{- end }}
+{{- end }}
 {{- $env := include "dunlin.variables" (list (include (printf "dunlin.%s.env" $role) $) (dict "extraEnv" $extra)) | fromYamlArray }}
 {{- range $env }}
 {{- if has .name (list "DUNLIN_BUS_PASSWORD" "GATEWAY_SECRET" "NODE_SECRET" "ROUTE_SECRET") }}{{ $_ := set (unset . "valueFrom") "value" "stand-in" }}{{ end }}

@@ -305,16 +305,37 @@ fn headline(seen: &ClusterView<'_>, answers: &[Answer; 4], problems: &[Problem])
             names_or_count(&names, "gateway")
         ))
     };
+    // Kubernetes also gives the new file to the pods that it has yet to replace.
+    let is_expected =
+        |problem: &&Problem| problem.name == "restart_needed" && seen.is_rolling_out();
+    let (expected, unexpected): (Vec<_>, Vec<_>) = problems.iter().partition(is_expected);
+    let rollout = || {
+        expected
+            .first()
+            .map(|_| "Processes restart. Some still have the earlier settings.".into())
+    };
     not_good(served)
+        .map(|headline| headline + &nodes_lost_too(seen, served).unwrap_or_default())
         .or_else(|| bad(missed))
         .or_else(slow_or_dead)
-        .or_else(|| Some(problems.first()?.headline.clone()))
+        .or_else(|| Some(unexpected.first()?.headline.clone()))
         .or_else(planned)
         .or_else(|| not_good(restart).filter(|_| !is_alone))
         .or_else(|| not_good(missed))
         .or_else(|| not_good(slow))
         .or_else(lost_gateways)
+        .or_else(rollout)
         .unwrap_or_else(|| "Nothing needs attention.".into())
+}
+
+/// A lost machine takes a node and a gateway, and the doubt about the gateway can last for minutes.
+fn nodes_lost_too(seen: &ClusterView<'_>, served: &Answer) -> Option<String> {
+    gateways::missing(seen, NEWS).filter(|_| served.state == State::Unknown)?;
+    let silent = seen
+        .members
+        .ok()?
+        .names(|node| !seen.responds(node) && !seen.restarts(node));
+    (!silent.is_empty()).then(|| format!(" {} fell silent too.", names_or_count(&silent, "node")))
 }
 
 /// The node that has died lately and is not back, or the nodes that do not respond.

@@ -18,6 +18,8 @@ const GATEWAY_DRAINS: Duration = Duration::from_secs(3_600);
 const NODE_RETURNS: Duration = Duration::from_secs(120);
 /// The time from the last move of a node's shards until it has ended, and another node leads.
 const ELECTION: Duration = Duration::from_secs(10);
+/// The longest time between two stops of one rollout.
+const ROLLOUT_PAUSE: Duration = Duration::from_secs(120);
 /// The time in which a new process answers a request for vitals.
 const FIRST_VITALS: Duration = Duration::from_secs(5);
 
@@ -40,12 +42,30 @@ impl ClusterView<'_> {
 
     /// The sentence about the nodes that hand over their shards, or get them back.
     pub(crate) fn handover(&self, members: &Members) -> Option<String> {
-        let mut nodes = members.nodes.iter();
+        let nodes = members.nodes.iter();
         if let Some(node) = nodes.clone().find(|node| self.has_begun_to_drain(node)) {
             return Some(format!("{} hands over its shards.", node.name));
         }
-        let node = nodes.find(|node| self.has_returned(node, NODE_RETURNS))?;
+        let returned = nodes.filter(|node| self.has_returned(node, NODE_RETURNS));
+        let latest_first = self.journal.iter().rev();
+        let mut starts = latest_first.filter(|entry| entry.is(EventKind::Started));
+        let node = starts.find_map(|start| {
+            returned
+                .clone()
+                .find(|node| node.name.as_str() == start.subject())
+        })?;
         Some(format!("{} has restarted. Shards are moving.", node.name))
+    }
+
+    /// Whether a gateway or a node has lately stopped as planned, so that others may follow.
+    pub(crate) fn is_rolling_out(&self) -> bool {
+        let has_drained = |node: &NodeInfo| self.has_event(EventKind::Drains, node, ROLLOUT_PAUSE);
+        ended(self, ROLLOUT_PAUSE)
+            .iter()
+            .any(|gateway| !gateway.has_failed)
+            || self
+                .members
+                .is_ok_and(|members| members.nodes.iter().any(has_drained))
     }
 
     /// Whether a gateway has announced its stop.

@@ -147,6 +147,13 @@ fn a_node_that_has_announced_its_stop_restarts() {
     world.members.nodes[2].gossip = "alive".into();
     world.pass(1, "");
     assert_eq!(world.headline(), "n3 has restarted. Shards are moving.");
+    world
+        .journal
+        .add_event(&event(EventKind::Drains, "n1", "", 90));
+    world
+        .journal
+        .add_event(&event(EventKind::Started, "", "n1", 80));
+    assert_eq!(world.headline(), "n3 has restarted. Shards are moving.");
 }
 
 #[test]

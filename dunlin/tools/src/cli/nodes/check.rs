@@ -263,6 +263,12 @@ impl Answers {
     fn read(self, name: &str) -> anyhow::Result<PodAnswer> {
         let (code, text) = &self.status;
         ensure!(
+            *code != StatusCode::UNAUTHORIZED,
+            "it does not accept DUNLIN_ADMIN_TOKEN (401), which needs the scope cluster:read. \
+             If this change of the chart brings another Secret for tokens, copy the present admin-token into it. \
+             To go on unchecked, upgrade with hooks.check=false, or roll back with --no-hooks"
+        );
+        ensure!(
             code.is_success(),
             "{}; DUNLIN_ADMIN_TOKEN needs the scope cluster:read",
             problem(*code, text)

@@ -256,3 +256,35 @@ fn a_gateway_that_stops_or_has_just_started_owes_no_figures() {
         assert_eq!(world.headline(), headline, "{event:?}");
     }
 }
+
+#[test]
+fn earlier_settings_are_expected_only_while_a_rollout_goes_on() {
+    let alarm = "restart_needed (at g1). Mend it.";
+    let calm = "Processes restart. Some still have the earlier settings.";
+    for (secs, headline) in [(119, calm), (120, alarm)] {
+        let mut world = World::new(3, 2);
+        world.happened(GatewayEvent::Stopped, 1, secs);
+        world.gateway("g1").conditions = vec![condition(
+            "restart_needed",
+            Impact::Risk,
+            Depth::Cause,
+            &[""],
+        )];
+        assert_eq!(world.headline(), headline);
+        assert_eq!(Findings::of(&world.seen()).conditions.len(), 1);
+    }
+}
+
+#[test]
+fn the_headline_names_the_gateway_and_the_node_of_a_lost_machine() {
+    let mut world = World::new(3, 2);
+    world.happened(GatewayEvent::Failed, 1, 10);
+    let of_gateway = world.headline();
+    assert!(of_gateway.starts_with("g3 fell silent"), "{of_gateway}");
+    for (_, row) in &mut world.members.map.rows {
+        row.owner %= 2;
+    }
+    world.members.nodes[2].shards = 0;
+    world.members.nodes[2].gossip = "down".into();
+    assert_eq!(world.headline(), of_gateway + " n3 fell silent too.");
+}
