@@ -50,6 +50,7 @@ mod commands {
     mod bench;
     mod busiest;
     pub(crate) mod centrifuge_tools;
+    mod first_steps;
     mod make_cluster;
     mod operations;
     mod server_process;

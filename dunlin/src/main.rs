@@ -16,6 +16,7 @@ mod dev;
     reason = "shell: creates a new incarnation at each start, starts the components"
 )]
 mod gateway;
+mod help;
 mod mastodon;
 #[expect(clippy::disallowed_methods, reason = "shell: starts the components")]
 mod node;
@@ -35,7 +36,7 @@ mod tests;
 
 use std::process::ExitCode;
 
-use clap::error::{ContextKind, ContextValue, ErrorKind};
+use clap::error::ErrorKind;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use dunlin_config::environment::Variables;
 use dunlin_config::exit::{Exit, Failure};
@@ -50,7 +51,7 @@ const VERSION: &str = concat!(
     env!("CARGO_PKG_VERSION"),
     " (commit ",
     env!("DUNLIN_COMMIT"),
-    ", wire version 1 or 2)"
+    ", wire version 1 to 3)"
 );
 
 /// Dunlin: a clustered pub/sub server. Messages arrive in order, and lost messages are reported.
@@ -65,6 +66,8 @@ struct Cli {
 enum Command {
     /// Run a gateway and a node in one process without a disk, for development.
     Dev(Flags<Dev>),
+    /// Write a first configuration file, with a new key and secret.
+    Init(cli::init::Options),
     /// Run a gateway and a node in one process, for production on one machine.
     Server(Flags<Single>),
     /// Run Mastodon's streaming server, for production on one machine.
@@ -74,7 +77,7 @@ enum Command {
     Gateway(Flags<Gateway>),
     /// Run a node: it owns channels, with their order, history and members.
     Node(Flags<Node>),
-    /// Publish the lines of stdin (UTF-8) to a channel, in order.
+    /// Publish a message, or the lines of stdin in order.
     Pub(cli::publish::Options),
     /// Subscribe to channels and print their messages.
     Sub(cli::subscribe::Options),
@@ -96,13 +99,19 @@ enum Command {
     Trace(cli::console::trace::Options),
     /// Say whether a message was written to a user's socket, or why not.
     Explain(cli::console::explain::Options),
-    /// Publish one event without the secret of its app. Needs cluster:admin.
+    /// Publish one event without the secret of its app.
+    ///
+    /// Needs cluster:admin.
     TestEvent(cli::console::test_event::Options),
-    /// Close all connections of a user, in all protocols. Needs cluster:admin, and the admin address of a node or a server.
+    /// Close all connections of a user, in all protocols.
+    ///
+    /// Needs cluster:admin, and the admin address of a node or a server.
     Disconnect(cli::console::disconnect::Options),
-    /// Revoke the tokens of a user, or block the user. Needs cluster:admin, and the admin address of a node or a server.
+    /// Revoke the tokens of a user, or block the user.
+    ///
+    /// Needs cluster:admin, and the admin address of a node or a server.
     Revoke(cli::console::revoke::Options),
-    /// Store the state and the settings of all processes in an archive, without secrets and content.
+    /// Archive the state and settings of all processes, without secrets and content.
     SupportBundle(cli::console::bundle::Options),
     /// List, drain, remove or recover the nodes of a cluster, or check a change of them.
     Nodes(cli::nodes::Options),
@@ -114,13 +123,13 @@ enum Command {
     Apps(cli::apps::Options),
     /// List, retry or delete webhook deliveries.
     Jobs(cli::jobs::Options),
-    /// Print a configuration for the settings of Soketi, Sockudo, Reverb or Centrifugo, and explain each one.
+    /// Convert the settings of Soketi, Sockudo, Reverb or Centrifugo, and explain each.
     Import(cli::import::Options),
     /// Create the certificates with which nodes authenticate each other.
     Certs(cli::certs::Options),
     /// Create tokens for the admin address or for an app, or check one.
     Token(cli::token::Options),
-    /// Print the configuration that results from the file, the environment and the flags.
+    /// Check and print the configuration that results from file, variables and flags.
     Config(cli::config::Options),
     /// Print a shell completion script.
     Completions(cli::completions::Options),
@@ -137,12 +146,14 @@ enum Command {
 
 fn main() -> ExitCode {
     let _last_lines = output::begin();
-    let mut parser = dunlin_config::environment::without_empty_variables(Cli::command());
-    let parsed = parser.try_get_matches_from_mut(std::env::args_os());
+    let mut parser = dunlin_config::environment::without_empty_variables(command_line());
+    let line = Vec::from_iter(std::env::args_os());
+    let parsed = parser.try_get_matches_from_mut(&line);
     let cli = match parsed.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => cli,
-        Err(error) => {
-            let origin = variable_of(&parser, &error)
+        Err(mut error) => {
+            help::mistakes::add_remedy(&parser, &line, &mut error);
+            let origin = help::mistakes::variable(&parser, &line, &error)
                 .map(|name| format!("\nThe value comes from the environment variable {name}.\n"));
             let origin = origin.unwrap_or_default();
             if error.use_stderr() && output::is_json() {
@@ -167,26 +178,8 @@ fn main() -> ExitCode {
     }
 }
 
-/// The environment variable that contains an invalid value, unless the value comes
-/// from a flag.
-fn variable_of(parser: &clap::Command, error: &clap::Error) -> Option<String> {
-    fn named(command: &clap::Command, long: &str) -> Option<String> {
-        let own = command.get_arguments();
-        let mut own = own.filter(|argument| argument.get_long() == Some(long));
-        let name = own.find_map(|argument| argument.get_env());
-        let name = name.map(|name| name.to_string_lossy().into_owned());
-        name.or_else(|| command.get_subcommands().find_map(|sub| named(sub, long)))
-    }
-    let Some(ContextValue::String(shown)) = error.get(ContextKind::InvalidArg) else {
-        return None;
-    };
-    let flag = shown.split([' ', '=', '[']).next()?;
-    let given = |argument: std::ffi::OsString| argument.to_string_lossy().starts_with(flag);
-    if std::env::args_os().any(given) {
-        return None;
-    }
-    let name = named(parser, flag.strip_prefix("--")?)?;
-    std::env::var_os(&name).map(|_| name)
+fn command_line() -> clap::Command {
+    help::extend(Cli::command())
 }
 
 /// In debug builds, `DUNLIN_TEST_CLOCK_OFFSET_S` shifts the wall clock for tests.
@@ -204,6 +197,7 @@ fn run(command: Command) -> Result<(), Failure> {
     let variables = || Variables::of(&Cli::command());
     match command {
         Command::Dev(options) => dev::run(&options, &variables()),
+        Command::Init(options) => cli::init::run(&options),
         Command::Server(options) => server::run(&options, &variables()),
         Command::Mastodon(options) => mastodon::run(&options, &variables()),
         Command::Gateway(options) => gateway::run(&options, &variables()),
@@ -233,7 +227,7 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Token(options) => cli::token::run(&options),
         Command::Config(options) => cli::config::run(&options),
         Command::Completions(options) => cli::completions::run(&options, &mut Cli::command()),
-        Command::Reference(options) => reference::run(&options, Cli::command()),
+        Command::Reference(options) => reference::run(&options, command_line()),
         Command::DisownReplicas(options) => cli::disown::run(&options),
         Command::AdminProxy(options) => cli::admin_proxy::run(&options),
     }

@@ -210,7 +210,7 @@ async fn every_command_of_the_manual_exists_with_its_flags() -> Result<()> {
                     helps.insert(command.clone(), help.stdout);
                 }
                 let (help, flag) = (&helps[&command], word.split('=').next().unwrap_or_default());
-                let is_command = help.contains("\nCommands:")
+                let is_command = (command.is_empty() || help.contains("\nCommands:"))
                     && !word.starts_with('-')
                     && word.chars().all(|c| c.is_lowercase() || c == '-')
                     && words[command.len()] == *word;

@@ -66,7 +66,7 @@ impl Admin {
             (_, Some(_)) => {
                 "`dunlin token admin` adds one to the token file, without a restart; with the Helm chart, add the scope to admin.extraScopes".into()
             }
-            _ if self.role == Role::Gateway => "ask a node instead".into(),
+            _ if self.role == Role::Gateway => "ask a node instead, as with --admin 127.0.0.1:9611".into(),
             _ => "start this process with --admin-token-file".into(),
         };
         Err((

@@ -21,6 +21,8 @@ const POLICY: &str = "default-src 'none'; style-src 'self'; font-src 'self'; \
 
 const UNKNOWN_PATH: &str = "Dunlin's admin address does not have this path. The dashboard is at /. \
     A proxy must remove its own path: in nginx, end proxy_pass with a slash.\n";
+const CLIENT_PATH: &str = "This is Dunlin's admin address. \
+    Clients, backends and --url use the client address, which has the port 6001 by default.\n";
 
 const PAGE: &str = "text/html; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
@@ -85,7 +87,13 @@ pub(super) fn routes() -> Router<Admin> {
         ];
         routes = routes.route(path, get(async move || (headers, content).into_response()));
     }
-    routes.fallback(async || (StatusCode::NOT_FOUND, UNKNOWN_PATH))
+    routes.fallback(async |uri: Uri| {
+        let advice = match uri.path().split('/').nth(1) {
+            Some("app" | "apps" | "api" | "connection") => CLIENT_PATH,
+            _ => UNKNOWN_PATH,
+        };
+        (StatusCode::NOT_FOUND, advice)
+    })
 }
 
 /// A proxy that replaces `/dunlin` by `/` sends paths that begin with two slashes.

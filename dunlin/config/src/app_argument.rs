@@ -3,6 +3,7 @@
 use std::str::FromStr;
 
 use proto::app::Secret;
+use proto::id::AppId;
 
 use super::values;
 use crate::exit::{Exit, Failure};
@@ -62,6 +63,11 @@ impl AppText {
             .map(app)
             .collect()
     }
+}
+
+/// Reads the id of an app, also from `ID:KEY:SECRET`, so that one value of `--app` serves all commands.
+pub fn id(text: &str) -> Result<AppId, <AppId as FromStr>::Err> {
+    text.split_once(':').map_or(text, |(id, _)| id).parse()
 }
 
 fn app(text: &str) -> Result<AppArgument, Failure> {

@@ -21,10 +21,10 @@ use serde::{Deserialize, Serialize};
 use super::app::MaskedSecret;
 use super::webhook::number;
 use super::{Dev, written};
-use namespace::CentrifugeNamespace;
-use proxy::CentrifugeProxy;
+pub(crate) use namespace::CentrifugeNamespace;
+pub(crate) use proxy::CentrifugeProxy;
 pub(crate) use switch::Centrifuge;
-use tokens::CentrifugeTokens;
+pub(crate) use tokens::CentrifugeTokens;
 
 /// The settings of an app that [comes from Centrifugo](../migrate/centrifugo.md). Its namespaces then decide about access in all protocols.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]

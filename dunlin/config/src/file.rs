@@ -18,12 +18,11 @@ use serde::{Deserialize, Serialize};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-use super::address::LISTEN;
 use super::app::AppConfig;
 use super::keys::{
     AcmeKeys, BusKeys, ClientKeys, GatewayKeys, MemoryKeys, NodeKeys, ServerKeys, StorageKeys,
 };
-use super::{indirect, written};
+use super::{advice, indirect, written};
 use crate::exit::{Exit, Failure};
 
 /// All keys of a configuration file, whichever command uses them.
@@ -152,7 +151,7 @@ pub(crate) struct NamespaceConfig {
     )]
     #[schemars(with = "Option<String>")]
     pub app: Option<AppId>,
-    /// Maximum publications in the history of a channel; 0 disables history. Clients may resume further back, because gateways also keep the last 30 s.
+    /// Maximum publications in the history of a channel; 0 disables history. In a `presence-` channel, joins and leaves count too. Clients may resume further back, because gateways also keep the last 30 s.
     #[serde(deserialize_with = "written::count", default = "history_publications")]
     pub(crate) history_publications: u32,
     /// Seconds for which publications stay in the history.
@@ -585,20 +584,16 @@ fn syntax_problem(text: &str, error: &toml::de::Error) -> Problem {
 
 /// The first key that no command has.
 fn unknown_key(text: &str, table: &DeTable<'_>) -> Option<Problem> {
-    let schema = schemars::schema_for!(File).to_value();
-    let known = schema["properties"].as_object()?;
+    let known = advice::top_level_keys();
+    let known = Vec::from_iter(known.iter().map(String::as_str));
     let keys = table
         .keys()
-        .filter(|key| !known.contains_key(&**key.get_ref()));
+        .filter(|key| !known.contains(&&**key.get_ref()));
     let key = keys.min_by_key(|key| key.span().start)?;
-    let names: Vec<String> = known.keys().map(|name| format!("`{name}`")).collect();
+    let advice = advice::about_unknown_key(key.get_ref(), &known);
     Some(Problem {
         line: Some(line_of(text, key.span().start)),
-        message: format!(
-            "unknown key `{}`, expected one of {}",
-            key.get_ref(),
-            names.join(", ")
-        ),
+        message: format!("unknown key `{}`; {advice}", key.get_ref()),
     })
 }
 
@@ -612,21 +607,7 @@ fn read_keys<K: DeserializeOwned + Default>(
     serde_path_to_error::deserialize(deserializer).unwrap_or_else(|error| {
         let key = error.path().to_string();
         let Problem { line, message } = problem(text, error.inner());
-        let message = match message.as_str() {
-            // The message of a wrong type repeats the value.
-            _ if key.ends_with("secret")
-                || (key == "bus" && message.starts_with("invalid type")) =>
-            {
-                "expected a text in quotes"
-            }
-            _ if key.contains(".centrifuge") && message.starts_with("invalid type: string") => {
-                "expected a table or a list, not a text"
-            }
-            // The message of the standard library.
-            "invalid socket address syntax" => LISTEN,
-            message => message,
-        };
-        let message = format!("{key}: {message}");
+        let message = format!("{key}: {}", advice::reword(&key, &message));
         problems.push(Problem { line, message });
         K::default()
     })

@@ -8,6 +8,7 @@ use clap::{Arg, ArgMatches, Args, Command, Error, FromArgMatches};
 use super::app::AppConfig;
 use super::file::File;
 use super::keys::ServerKeys;
+use super::layout;
 use crate::exit::{Exit, Failure};
 
 /// A group of keys, read from flags.
@@ -30,7 +31,7 @@ impl<K: Args> Group for K {
 
 /// The configuration of a server command.
 pub trait Config {
-    /// The groups of keys that the command has as flags, in the order of its help.
+    /// The groups of keys that the command has as flags.
     fn groups(file: &mut File) -> Vec<&mut dyn Group>;
 }
 
@@ -106,10 +107,24 @@ impl<C: Config> Args for Flags<C> {
         let mut file = File::default();
         let groups = C::groups(&mut file);
         let add = |command, group: &&mut dyn Group| group.add_flags(command);
-        groups.iter().fold(command, add)
+        by_subject(groups.iter().fold(command, add))
     }
 
     fn augment_args_for_update(command: Command) -> Command {
         Self::augment_args(command)
     }
+}
+
+/// Gives each flag its heading and its place in the help.
+fn by_subject(mut command: Command) -> Command {
+    for (heading, names) in layout::subjects() {
+        for (place, name) in names.enumerate() {
+            if command.get_arguments().any(|flag| flag.get_id() == name) {
+                // This also moves the flag to the end, which orders the headings.
+                command =
+                    command.mut_arg(name, |flag| flag.help_heading(heading).display_order(place));
+            }
+        }
+    }
+    command
 }

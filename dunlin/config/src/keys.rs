@@ -28,7 +28,7 @@ use crate::rebalance::Rebalance;
 #[derive(Debug, Clone, Default, Args, Deserialize, JsonSchema)]
 #[serde(default)]
 pub(crate) struct ServerKeys {
-    /// Configuration file (TOML); see docs/reference/config.md.
+    /// Configuration file (TOML); `dunlin init` writes one, and docs/reference/config.md has all keys.
     #[arg(long, env = "DUNLIN_CONFIG", value_name = "FILE", value_parser = values::path())]
     #[serde(skip)]
     pub config: Option<PathBuf>,
@@ -52,7 +52,7 @@ pub(crate) struct ServerKeys {
     #[serde(deserialize_with = "written::lists")]
     #[schemars(with = "Vec<String>")]
     pub admin_hosts: Vec<List<HostName>>,
-    /// Log format: `text` or `json` [default: text].
+    /// Log format: `text` or `json`; the variable `RUST_LOG` sets the level, such as `debug` [default: text].
     #[arg(long, env = "DUNLIN_LOG", value_name = "FORMAT", value_parser = values::word::<LogFormat>(), ignore_case = true)]
     #[serde(deserialize_with = "written::log_format")]
     #[schemars(with = "Option<String>")]
@@ -426,7 +426,7 @@ pub(crate) struct NodeKeys {
     pub zone: Option<String>,
     /// The machine that runs the node, if nodes can share one; written like `zone`.
     ///
-    /// Owner and standby are on different machines if possible. Within one zone, this needs format 2.
+    /// Owner and standby are on different machines if possible.
     #[arg(long, env = "DUNLIN_MACHINE", value_name = "TEXT", value_parser = values::text::<String>())]
     #[serde(deserialize_with = "written::optional")]
     pub machine: Option<String>,

@@ -7,7 +7,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::file::File;
-use super::{Dev, Gateway, Node, Single};
+use super::{Dev, Gateway, Node, Single, layout};
 
 /// Defaults that are described in words: command, key, description.
 const IN_WORDS: [(&str, &str, &str); 16] = [
@@ -81,7 +81,12 @@ impl Column {
 pub fn page() -> String {
     let schema = schemars::schema_for!(File).to_value();
     let mut page = String::from(
-        "# Configuration\n\nFlags override environment variables, which override the file, which overrides the defaults. \
+        "# Configuration\n\n```sh\n\
+         dunlin init                                 # writes dunlin.toml, with a new key and secret\n\
+         dunlin config server --config dunlin.toml   # checks it, and prints all settings\n\
+         dunlin server --config dunlin.toml\n```\n\n\
+         Most files need only the [basics](#basics), an [app](#apps) and some [namespaces](#namespaces). Top-level keys stand before the first table.\n\n\
+         Flags override environment variables, which override the file, which overrides the defaults. \
          The file is in TOML format; set its path with `--config` or `DUNLIN_CONFIG`. The key `some_key` has the flag `--some-key` and the variable \
          `DUNLIN_SOME_KEY`. Apps have `--app` and `DUNLIN_APPS`, and for these `--client-events` and `DUNLIN_CLIENT_EVENTS`. Limits and namespaces can only be set in the file. \
          `dunlin config`, `dunlin config server`, `dunlin config gateway` and `dunlin config node` print the effective configuration, with masked secrets.\n\n\
@@ -99,32 +104,23 @@ pub fn page() -> String {
          ## Top level\n\nThe columns `dev`, `server`, `gateway` and `node` contain the default of each command, or – if the command does not use the key.\n",
     );
     let columns = columns();
-    page.push_str(
-        "\n| key | dev | server | gateway | node | meaning |\n|---|---|---|---|---|---|\n",
-    );
-    for (key, property) in schema["properties"].as_object().into_iter().flatten() {
-        let cells: Vec<String> = columns.iter().map(|column| column.cell(key)).collect();
+    for (heading, names) in layout::subjects() {
         let _ = writeln!(
             page,
-            "| `{key}` | {} | {} |",
-            cells.join(" | "),
-            meaning(property)
+            "\n### {heading}\n\n| key | dev | server | gateway | node | meaning |\n|---|---|---|---|---|---|"
         );
+        for (key, property) in names.filter_map(|key| Some((key, schema["properties"].get(key)?))) {
+            let cells = columns
+                .each_ref()
+                .map(|column| column.cell(key))
+                .join(" | ");
+            let _ = writeln!(page, "| `{key}` | {cells} | {} |", meaning(property));
+        }
     }
-    for (section, definition) in [
-        ("`[[apps]]`", "AppConfig"),
-        ("`[[apps.webhooks]]`", "WebhookConfig"),
-        ("`[[apps.issuers]]`", "IssuerConfig"),
-        ("`[apps.centrifuge]`", "CentrifugeConfig"),
-        ("`[apps.centrifuge.tokens]`", "CentrifugeTokens"),
-        ("`[[apps.centrifuge.namespaces]]`", "CentrifugeNamespace"),
-        ("`[apps.centrifuge.proxies.NAME]`", "CentrifugeProxy"),
-        ("`[limits]`", "LimitsConfig"),
-        ("`[[namespaces]]`", "NamespaceConfig"),
-    ] {
-        let schema = &schema["$defs"][definition];
-        let _ = write!(page, "\n## {section}\n\n{}\n", meaning(schema));
-        section_table(&mut page, schema);
+    for table in layout::tables() {
+        let schema = &schema["$defs"][table.definition];
+        let _ = write!(page, "\n## `{}`\n\n{}\n", table.header, meaning(schema));
+        section_table(&mut page, schema, table.keys);
     }
     page
 }
@@ -150,7 +146,7 @@ fn meaning(schema: &Value) -> String {
     }
 }
 
-fn section_table(page: &mut String, schema: &Value) {
+fn section_table(page: &mut String, schema: &Value, keys: &[&str]) {
     page.push_str("\n| key | default | meaning |\n|---|---|---|\n");
     let required = schema["required"].as_array();
     let is_required = |key: &str| {
@@ -159,7 +155,8 @@ fn section_table(page: &mut String, schema: &Value) {
             .flatten()
             .any(|name| name.as_str() == Some(key))
     };
-    for (key, property) in schema["properties"].as_object().into_iter().flatten() {
+    for &key in keys {
+        let property = &schema["properties"][key];
         let default = match &property["default"] {
             _ if is_required(key) => "required".to_owned(),
             Value::Null => "none".to_owned(),

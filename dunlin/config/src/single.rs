@@ -45,7 +45,7 @@ impl Storage {
             .filter(|path| !path.as_os_str().is_empty());
         let missing = || {
             format!(
-                "a {role} needs its own directory for data that must survive a restart: set it with --data DIR"
+                "a {role} needs its own directory for data that must survive a restart: set it with --data DIR, or name your configuration file with --config FILE"
             )
         };
         Ok(Self {

@@ -17,6 +17,7 @@ pub mod console;
 pub mod disown;
 pub mod history;
 pub mod import;
+pub mod init;
 pub mod inspect;
 pub mod jobs;
 pub mod nodes;

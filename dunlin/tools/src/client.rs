@@ -443,7 +443,9 @@ pub(crate) fn problem(status: StatusCode, text: &str) -> String {
     }
     let hint = match code(text) {
         Some(ErrorCode::UnknownApp) => "; choose the app with --app ID:KEY:SECRET or DUNLIN_APP",
-        Some(ErrorCode::BadSignature) => "; check the secret in --app ID:KEY:SECRET or DUNLIN_APP",
+        Some(ErrorCode::BadSignature) => {
+            "; check the key and the secret in --app ID:KEY:SECRET or DUNLIN_APP"
+        }
         _ => "",
     };
     let shown: String = one_line(&message).chars().take(SHOWN).collect();

@@ -56,7 +56,9 @@ impl<'a> Owners<'a> {
         if app.is_none() && !(gateway.serves_mastodon && *id == mastodon::app()) {
             return Err((
                 404,
-                format!("no app has the id {id}; `dunlin inspect apps` lists them"),
+                format!(
+                    "no app has the id {id}; `dunlin inspect apps` lists them, and --app chooses one"
+                ),
             ));
         }
         Ok(Self {

@@ -11,7 +11,7 @@ use crate::written;
 /// The options of the channels `NAME:…` and `$NAME:…`. The size of their history is in `[[namespaces]]`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(super) struct CentrifugeNamespace {
+pub(crate) struct CentrifugeNamespace {
     /// The name. Empty: the channels without a namespace. `*`: all that no other entry names.
     #[serde(deserialize_with = "written::text", default)]
     pub(super) name: String,

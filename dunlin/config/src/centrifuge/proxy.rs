@@ -19,7 +19,7 @@ use crate::written;
 /// An endpoint of the backend that the gateway asks.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(super) struct CentrifugeProxy {
+pub(crate) struct CentrifugeProxy {
     /// Its address, with `http://` or `https://`.
     #[serde(deserialize_with = "written::text")]
     #[schemars(with = "String")]

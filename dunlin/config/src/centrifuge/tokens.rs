@@ -14,7 +14,7 @@ use crate::written;
 /// What verifies the tokens of Centrifuge clients. `[apps.centrifuge.subscription_tokens]` has the same keys.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(super) struct CentrifugeTokens {
+pub(crate) struct CentrifugeTokens {
     /// Secret for HS256, HS384 and HS512.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]

@@ -15,7 +15,7 @@ pub mod trace;
 use admin_core::plans::Plan;
 use clap::{Args, Subcommand};
 use dunlin_config::exit::{Exit, Failure};
-use dunlin_config::values;
+use dunlin_config::{app_argument, values};
 use hyper::StatusCode;
 use proto::channel::{Alphabet, ChannelKey, ChannelName};
 use proto::id::{AppId, ConnectionId};
@@ -90,7 +90,7 @@ pub(super) fn inspect(question: &Question) -> Result<(), Failure> {
 #[derive(Debug, Args)]
 pub(super) struct AppChoice {
     /// Id of the app [default: the only app, otherwise app-id].
-    #[arg(long, value_name = "ID", value_parser = values::text::<AppId>())]
+    #[arg(long, value_name = "ID", value_parser = values::by(app_argument::id))]
     app: Option<AppId>,
 }
 

@@ -3,6 +3,7 @@
 use admin_core::api::jobs::JobList;
 use clap::{Args, Subcommand};
 use dunlin_config::exit::{Exit, Failure};
+use dunlin_config::{app_argument, values};
 use proto::webhook::{Jobs, Response};
 use serde_json::{Value, json};
 
@@ -37,7 +38,7 @@ struct Filter {
     #[arg(long, value_parser = ["waiting", "retrying", "failed"])]
     state: Option<String>,
     /// Only jobs of the app with this id.
-    #[arg(long)]
+    #[arg(long, value_name = "ID", value_parser = values::by(|text| app_argument::id(text).map(|id| id.to_string())))]
     app: Option<String>,
     /// Only jobs for the endpoint with this name.
     #[arg(long)]

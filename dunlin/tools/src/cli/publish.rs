@@ -1,4 +1,4 @@
-//! `dunlin pub`: publishes the lines of stdin in order. It sends a line when the
+//! `dunlin pub`: publishes a message, or the lines of stdin in order. It sends a line when the
 //! previous one has been acknowledged.
 //!
 //! Each line has an idempotency key, so a line without an acknowledgement can be sent
@@ -37,6 +37,9 @@ pub struct Options {
     /// Name of the channel.
     #[arg(value_parser = super::channel_name)]
     channel: ChannelName,
+    /// The message. Without it, each line of stdin (UTF-8) is a message.
+    #[arg(allow_negative_numbers = true)]
+    message: Option<String>,
     /// Name of the events.
     #[arg(long, default_value = "message")]
     event: String,
@@ -54,10 +57,18 @@ pub fn run(options: &Options) -> Result<(), Failure> {
 }
 
 async fn publish(options: &Options, target: &Target) -> Result<(), Failure> {
-    let input = BufReader::with_capacity(64 * 1_024, tokio::io::stdin());
-    let mut lines = Lines::new(input);
     let mut publisher = Publisher::new(options, target)
         .map_err(|error| Exit::Software.because(format!("could not read random bytes: {error}")))?;
+    if let Some(message) = &options.message {
+        return match publisher.line(1, message).await? {
+            Verdict::Acknowledged => Ok(()),
+            Verdict::Refused(why) => {
+                Err(Exit::Data.because(format!("the message was refused: {why}")))
+            }
+        };
+    }
+    let input = BufReader::with_capacity(64 * 1_024, tokio::io::stdin());
+    let mut lines = Lines::new(input);
     let (mut number, mut refused) = (0_u64, 0_u64);
     while let Some(line) = lines.next().await.map_err(unreadable)? {
         number += 1;
@@ -149,18 +160,22 @@ impl<'a> Publisher<'a> {
             unknown: false,
             sent: false,
         };
+        let name = match self.options.message {
+            Some(_) => "the message".to_owned(),
+            None => format!("line {number}"),
+        };
         let mut tries = 0;
         loop {
             let had_connection = self.connection.is_some();
             let why = match self.attempt(&mut line).await {
                 NextStep::Done(verdict) => return Ok(verdict),
                 NextStep::AtOnce => continue,
-                NextStep::GiveUp(why) => return Err(gave_up(number, &line, &why)),
+                NextStep::GiveUp(why) => return Err(gave_up(&name, &line, &why)),
                 NextStep::Again(why) => why,
             };
             let patience = if line.sent { REPEAT_FOR } else { CONNECT_FOR };
             if now().since(began) >= patience || (line.unknown && line.key.is_none()) {
-                return Err(gave_up(number, &line, &why));
+                return Err(gave_up(&name, &line, &why));
             }
             tries += 1;
             // The first failure is often an idle connection that the server has closed.
@@ -168,7 +183,7 @@ impl<'a> Publisher<'a> {
                 continue;
             }
             if tries <= 2 {
-                note(format_args!("line {number} will be sent again: {why}"));
+                note(format_args!("{name} will be sent again: {why}"));
             }
             super::wait(TRY_EVERY).await;
         }
@@ -254,11 +269,11 @@ impl<'a> Publisher<'a> {
     }
 }
 
-fn gave_up(number: u64, line: &PendingLine<'_>, why: &str) -> Failure {
+fn gave_up(name: &str, line: &PendingLine<'_>, why: &str) -> Failure {
     let doubt = if line.unknown {
         "; it may have been published"
     } else {
         ""
     };
-    Exit::Unavailable.because(format!("line {number} was not acknowledged: {why}{doubt}"))
+    Exit::Unavailable.because(format!("{name} was not acknowledged: {why}{doubt}"))
 }

@@ -16,6 +16,7 @@ use proto::time::UnixTime;
 use serde_json::value::RawValue;
 
 use super::AppOption;
+use crate::terminal::note;
 
 mod check;
 
@@ -92,6 +93,11 @@ fn app(options: &AppOptions) -> Result<(), Failure> {
             let message = format!("{flag}: at most {PATTERNS_MAX} patterns");
             return Err(Exit::Usage.because(message));
         }
+    }
+    if app.secret.expose() == "app-secret" {
+        note(
+            "this token is for the app of `dunlin dev`; choose another with --app ID:KEY:SECRET or DUNLIN_APP",
+        );
     }
     let issued_at = now().secs();
     let claims = Claims {

@@ -4,7 +4,7 @@ use admin_core::api::console::{Clients, Errors};
 use admin_core::api::subscribers::Subscribers;
 use clap::Args;
 use dunlin_config::exit::Failure;
-use dunlin_config::values;
+use dunlin_config::{app_argument, values};
 use proto::channel::ChannelKey;
 use proto::id::{AppId, ConnectionId};
 
@@ -17,7 +17,7 @@ use crate::terminal::{note, one_line};
 #[derive(Debug, Args)]
 pub(crate) struct AppFilter {
     /// Show only this app.
-    #[arg(long, value_name = "ID", value_parser = values::text::<AppId>())]
+    #[arg(long, value_name = "ID", value_parser = values::by(app_argument::id))]
     app: Option<AppId>,
     #[command(flatten)]
     at: AdminTarget,
