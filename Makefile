@@ -125,7 +125,8 @@ lint-other:
 	cargo fmt --all --check
 	cargo deny --locked --log-level error check bans licenses sources
 	shellcheck --external-sources --check-sourced scripts/* packaging/deb/* .ci/run
-	ruff check --quiet --no-cache cluster-tests/clients/centrifuge
+	ruff check --quiet --no-cache cluster-tests/clients/centrifuge docs/examples
+	PYTHONPATH=target/tools/guides-python python3 -m mypy --strict --cache-dir=target/mypy docs/examples/chat/server.py
 	cd cluster-tests/clients && npm run --silent lint
 	scripts/docs
 
@@ -141,7 +142,7 @@ fix:
 	cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
 	cargo fmt --all
 	cd cluster-tests/clients && npm run --silent fix
-	UPDATE_REFERENCE=1 node --test cluster-tests/clients/tested-page.test.mjs
+	UPDATE_REFERENCE=1 node --test cluster-tests/clients/tested-page.test.mjs cluster-tests/clients/guides/examples.test.mjs
 	UPDATE_REFERENCE=1 $(MAKE) only TESTS='docs:: guarantees:: clients::the_helm_chart'
 
 cargo-profiling = cargo --config .cargo/profiling.toml

@@ -1,4 +1,4 @@
-// docs/operating/one-server.md: its proxies, its example and its promises about restarts, with pusher-js in a browser.
+// docs/operating/one-server.md: its promises about restarts, behind proxies and with pusher-js in a browser.
 // The tests start the server themselves, at DUNLIN_URL.
 
 import assert from "node:assert/strict";
@@ -14,7 +14,7 @@ const withoutBinary = !process.env.DUNLIN && "DUNLIN is not set to the path of t
 /** Well below the 15 s that pusher-js waits after it has found a closed port. */
 const SOON_MS = 8_000;
 
-/** A site with the example of the page. It records what its two connections receive. */
+/** A site with the manual's example of handling a gap. It records what its two connections receive. */
 async function site(t, at, order) {
   const read = (path) => readFileSync(new URL(path, import.meta.url));
   const files = {
@@ -27,7 +27,7 @@ async function site(t, at, order) {
       import { resume as open } from "/sse-resume.js";
       window.seen = { ws: [], sse: [] };
       window.pusher = resume(new Pusher("${app.key}", ${JSON.stringify(reach(at))}));
-      ${documented("js", "../operating/one-server")[0]}
+      ${documented("js", "history").at(-1)}
       channel.bind("n", (n) => seen.ws.push(String(n))).bind("dunlin:gap", () => seen.ws.push("gap"));
       const stream = open("${at}app/${app.key}/sse?channel=order-42");
       stream.addEventListener("open", () => (window.isOpen = true));
@@ -44,7 +44,7 @@ async function site(t, at, order) {
 unless(withoutBinary || withoutBrowser || (!program("nginx") && "nginx is not installed"))("a page behind nginx misses nothing, or fetches its state again", async (t) => {
   const { start, stop } = restartable(t, "server");
   await start();
-  const at = await startProxy(t, "nginx", "one-server");
+  const at = await startProxy(t, "nginx", 60_000);
   const browser = await chromium.launch({ executablePath, args: browserFlags });
   t.after(() => browser.close());
   const page = await browser.newPage();
@@ -84,7 +84,7 @@ for (const [mode, proxy] of [["server", "caddy"], ["dev"]]) {
   unless(withoutBinary || (proxy && !program(proxy) && "caddy is not installed"))(`pusher-js is back soon after a restart of dunlin ${mode}`, async (t) => {
     const { start, stop } = restartable(t, mode);
     await start();
-    const { client } = pusherClient(t, { at: proxy ? await startProxy(t, proxy, "one-server") : server });
+    const { client } = pusherClient(t, { at: proxy ? await startProxy(t, proxy, 60_000) : server });
     await bound(client.connection, "connected");
     const [began, back] = [Date.now(), bound(client.connection, "connected", SOON_MS)];
     await stop("SIGTERM");

@@ -1,4 +1,4 @@
-// Runs real proxies with the configurations of a page in docs/operating. Only ports and
+// Runs real proxies with the configurations of docs/operating/proxies.md. Only ports and
 // timeouts are changed.
 
 import assert from "node:assert/strict";
@@ -20,8 +20,8 @@ const STOP_DEADLINE_MS = 2_000;
 export const QUIET_MS = 3_000;
 
 /** The configurations of the page in a language, with the addresses of the server and of the proxy. */
-function configurations(language, port, name) {
-  const page = readFileSync(new URL(`../../docs/operating/${name}.md`, import.meta.url), "utf8");
+function configurations(language, port, quietMs = 60_000) {
+  const page = readFileSync(new URL("../../docs/operating/proxies.md", import.meta.url), "utf8");
   const blocks = [...page.matchAll(/^```(\w+)\n(.*?)^```$/gms)].filter(([, of]) => of === language);
   assert.notEqual(blocks.length, 0, `the page has a configuration for ${language}`);
   return blocks.map(([, , text]) => {
@@ -31,9 +31,9 @@ function configurations(language, port, name) {
       .replace("listen 80;", `listen 127.0.0.1:${port};`)
       .replace("bind :80", `bind 127.0.0.1:${port}`)
       // Its default read timeout is 60 s as well.
-      .replace('address: ":80"', `address: "127.0.0.1:${port}"\n    transport: { respondingTimeouts: { readTimeout: ${QUIET_MS / 1_000}s } }`)
-      .replace(/^(:80|ws\.example\.com) /m, `:${port} `)
-      .replaceAll(/\b60s;?$/gm, (found) => found.replace("60", `${QUIET_MS / 1_000}`));
+      .replace('address: ":80"', `address: "127.0.0.1:${port}"\n    transport: { respondingTimeouts: { readTimeout: ${quietMs / 1_000}s } }`)
+      .replace(/^ws\.example\.com /m, `:${port} `)
+      .replaceAll(/\b60s;?$/gm, (found) => found.replace("60", `${quietMs / 1_000}`));
   });
 }
 
@@ -46,14 +46,14 @@ export function nginx(folder, http) {
 
 /** For each proxy: its files by name, and the arguments that start it. */
 export const PROXIES = {
-  nginx: (port, folder, page) => nginx(folder, configurations("nginx", port, page)[0]),
-  haproxy: (port, folder, page) => [{ "haproxy.cfg": configurations("haproxy", port, page)[0] }, ["-db", "-f", `${folder}/haproxy.cfg`]],
-  caddy: (port, folder, page) => {
+  nginx: (port, folder, quietMs) => nginx(folder, configurations("nginx", port, quietMs)[0]),
+  haproxy: (port, folder, quietMs) => [{ "haproxy.cfg": configurations("haproxy", port, quietMs)[0] }, ["-db", "-f", `${folder}/haproxy.cfg`]],
+  caddy: (port, folder, quietMs) => {
     const local = "{\n  admin off\n  auto_https off\n  default_bind 127.0.0.1\n}\n";
-    return [{ Caddyfile: local + configurations("caddyfile", port, page)[0] }, ["run", "--adapter", "caddyfile", "--config", `${folder}/Caddyfile`]];
+    return [{ Caddyfile: local + configurations("caddyfile", port, quietMs)[0] }, ["run", "--adapter", "caddyfile", "--config", `${folder}/Caddyfile`]];
   },
-  traefik: (port, folder, page) => {
-    const [main, dunlin] = configurations("yaml", port, page);
+  traefik: (port, folder, quietMs) => {
+    const [main, dunlin] = configurations("yaml", port, quietMs);
     const local = "\nglobal:\n  checkNewVersion: false\n  sendAnonymousUsage: false\n";
     return [{ "traefik.yml": main + local, "dunlin.yml": dunlin }, [`--configFile=${folder}/traefik.yml`]];
   },
@@ -62,7 +62,7 @@ export const PROXIES = {
 export const program = (name) => ["/usr/sbin", "/usr/bin", "/usr/local/bin", tools].map((folder) => join(folder, name)).find(existsSync);
 
 /** Starts a proxy, waits until it reaches the server, and returns its address. */
-export const start = (t, name, page = "proxies") => startWith(t, name, (port, folder) => PROXIES[name](port, folder, page));
+export const start = (t, name, quietMs = QUIET_MS) => startWith(t, name, (port, folder) => PROXIES[name](port, folder, quietMs));
 
 /** The same with any configuration. `/ready` has to answer with 200. */
 export async function startWith(t, name, configure) {

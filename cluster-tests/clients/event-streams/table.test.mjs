@@ -2,7 +2,7 @@
 // The test starts a durable server at DUNLIN_URL. CLUSTER_URL is the only gateway of a cluster, and is small.
 
 import assert from "node:assert/strict";
-import { PROXIES, QUIET_MS, program, startWith } from "../proxies.mjs";
+import { PROXIES, program, startWith } from "../proxies.mjs";
 import { place, startGateway } from "../rebalance.mjs";
 import { restartable } from "../restartable.mjs";
 import { RawClient, app, publisher, server, unless, withoutBrowser } from "../support.mjs";
@@ -14,11 +14,11 @@ import { startRelay } from "./relay.mjs";
 const CONNECTIONS_MAX = 60;
 const missing = ["nginx", "curl"].find((name) => !program(name));
 
-/** nginx with the configuration of a page, in front of the relay. */
-const startNginx = (t, page, relay, change = (text) => text) =>
+/** nginx with the configuration of the manual, in front of the relay. */
+const startNginx = (t, relay, change = (text) => text) =>
   startWith(t, "nginx", (port, folder) => {
-    const [files, options] = PROXIES.nginx(port, folder, page);
-    const text = files["nginx.conf"].replace(server.host, relay.at.host).replace(` ${QUIET_MS / 1_000}s;`, " 60s;");
+    const [files, options] = PROXIES.nginx(port, folder);
+    const text = files["nginx.conf"].replace(server.host, relay.at.host);
     return [{ "nginx.conf": change(text) }, options];
   });
 
@@ -45,8 +45,8 @@ unless(withoutBrowser || (missing && `${missing} is not installed`))("each reade
   const stream = (at) => `${at}app/${app.key}/sse?channel=room`;
   const routes = {
     directly: stream(relay.at),
-    "behind nginx": stream(await startNginx(t, "proxies", relay)),
-    "two channels behind nginx with HTTP/1.0": `${stream(await startNginx(t, "one-server", relay, withHttp10))}&channel=second`,
+    "behind nginx": stream(await startNginx(t, relay)),
+    "two channels behind nginx with HTTP/1.0": `${stream(await startNginx(t, relay, withHttp10))}&channel=second`,
   };
   const past = await publisher().trigger("room", "message", "before the start");
   const makeRoom = await fill(t);

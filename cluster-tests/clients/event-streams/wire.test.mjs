@@ -109,7 +109,7 @@ unless(!program("nginx") && "nginx is not installed")("nginx uses a gateway agai
   const nowhere = new URL(`http://127.0.0.1:${await freePort()}`);
   const [one, other] = [await startRelay(t, nowhere), await startRelay(t, server)];
   const at = await startWith(t, "nginx", (port, folder) => {
-    const [files, options] = PROXIES.nginx(port, folder, "proxies");
+    const [files, options] = PROXIES.nginx(port, folder);
     const both = (line) => [one, other].map((gateway) => line.replace(server.host, gateway.at.host)).join("\n");
     return [{ "nginx.conf": files["nginx.conf"].replace(/^ *server 127.*$/m, both) }, options];
   });

@@ -228,11 +228,32 @@ async fn through_proxies() -> Result<()> {
 
 #[tokio::test]
 async fn the_pages_for_new_users() -> Result<()> {
-    let places = [
+    at_free_addresses("tutorial.test.mjs", None).await
+}
+
+#[tokio::test]
+async fn the_guides_with_node_js() -> Result<()> {
+    at_free_addresses("guides/steps.test.mjs", Some("node")).await
+}
+
+#[tokio::test]
+async fn the_guides_with_python() -> Result<()> {
+    at_free_addresses("guides/steps.test.mjs", Some("flask")).await
+}
+
+#[tokio::test]
+async fn the_guides_hook_for_react() -> Result<()> {
+    at_free_addresses("guides/react.test.mjs", None).await
+}
+
+/// Runs a test file that starts its own server.
+async fn at_free_addresses(file: &str, backend: Option<&str>) -> Result<()> {
+    let mut places = vec![
         ("DUNLIN_URL", format!("http://{}", free_address()?)),
         ("ADMIN_ADDRESS", free_address()?),
     ];
-    run_node_test("tutorial.test.mjs", &places, String::new).await
+    places.extend(backend.map(|program| ("BACKEND", program.to_owned())));
+    run_node_test(file, &places, String::new).await
 }
 
 #[tokio::test]
@@ -264,8 +285,8 @@ async fn the_page_in_a_browser() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_chat_in_two_browsers() -> Result<()> {
-    node_test("chat.test.mjs").await
+async fn the_guides_have_the_code_of_the_examples() -> Result<()> {
+    run_node_test("guides/examples.test.mjs", &[], String::new).await
 }
 
 #[tokio::test]
@@ -274,8 +295,8 @@ async fn the_dashboard_of_dunlin_dev() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_chat_in_two_browsers_while_gateway_and_owner_are_killed() -> Result<()> {
-    while_processes_are_killed("chat.test.mjs").await
+async fn the_guides_app_while_gateway_and_owner_are_killed() -> Result<()> {
+    while_processes_are_killed("guides/cluster.test.mjs").await
 }
 
 /// Runs a test file that can kill processes of its cluster.

@@ -109,7 +109,7 @@ async fn files_for_a_first_cluster_are_accepted() -> Result<()> {
         assert!(printed.status.success(), "{text}\n{printed:?}");
         roles.push(role);
     }
-    assert_eq!(roles, ["node", "gateway", "node"]);
+    assert_eq!(roles, ["node", "gateway", "node", "gateway"]);
     Ok(())
 }
 
