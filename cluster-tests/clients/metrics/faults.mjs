@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
+import { readFile, readdir } from "node:fs/promises";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { eventually } from "../wait.mjs";
@@ -68,10 +69,20 @@ test("a gateway gets a quarter of the CPU", async () => {
   await balanced();
 });
 
+/** SIGSTOP wakes one thread, and the others go on until that one gets a core. */
+async function freeze(name) {
+  signal(name, "SIGSTOP");
+  const threads = `/proc/${processes[name].pid}/task`;
+  // A thread can end meanwhile.
+  const hasStopped = (id) => readFile(`${threads}/${id}/status`, "utf8").then((text) => /^State:\s+T/m.test(text), () => true);
+  const haveStopped = async () => (await Promise.all((await readdir(threads)).map(hasStopped))).every(Boolean);
+  await eventually(`${name} to stop`, haveStopped, { intervalMs: 2 });
+}
+
 test("a delivery waits for its gateway", async () => {
   const channel = fresh("news");
   const [client, before] = [await PROTOCOLS.Pusher({ user: "ann", channels: [channel] }), await Page.read()];
-  signal("g1", "SIGSTOP");
+  await freeze("g1");
   const began = seconds();
   await Promise.all([publish(channel), sleep(2 * PAUSE_MS)]);
   signal("g1", "SIGCONT");
