@@ -101,7 +101,7 @@ pub enum ChannelKind {
 
 impl ChannelKind {
     /// Whether the members of such a channel are connections, each with its own information, and not
-    /// users. Their joins and leaves do not count against its history. Since format 2.
+    /// users. Since format 2.
     pub fn lists_connections(self) -> bool {
         !matches!(self, Self::Presence | Self::User)
     }

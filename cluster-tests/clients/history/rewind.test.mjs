@@ -55,6 +55,21 @@ test("a member that rewinds gets the present members, and the cached event once"
   assert.equal(member.channel.members.count, 2);
 });
 
+test("visits of members do not push messages out of the history", async (t) => {
+  const name = channelName("presence-");
+  await publish(name, [1, 2]);
+  // More joins and leaves than the history has room for messages.
+  for (let round = 0; round < 15; round++) {
+    const visitors = range(1, 10).map(() => socket(t, name));
+    for (const visitor of visitors) await visitor.opened();
+    for (const visitor of visitors) visitor.client.unsubscribe(name);
+  }
+  const member = socket(t, name, { rewind: 5 });
+  await member.receives([1, 2]);
+  assert.equal(member.isTruncated, false);
+  assert.equal((await read(name)).publications.length, 2);
+});
+
 test("an age leaves out older publications", async (t) => {
   const name = channelName();
   await publish(name, [1]);

@@ -24,7 +24,9 @@ const ALONG: usize = 32;
 const ALONG_BYTES_MAX: usize = 32 * 1_024;
 
 /// Most entries of a history that its limits do not count. Beyond this, they push messages out.
-const UNCOUNTED_MAX: u32 = 16_384;
+pub(super) const UNCOUNTED_MAX: u32 = 16_384;
+/// Most bytes of the joins and leaves of a `presence-` channel. Beyond this, they push messages out.
+const MEMBER_BYTES_MAX: usize = 2 * 1_024 * 1_024;
 /// Most blanks in one answer, in place of entries that are no longer kept.
 const BLANKS_MAX: usize = 4_096;
 
@@ -54,14 +56,28 @@ pub struct History {
 struct Exceptions {
     /// The [branches](History::branches) that are not retired, the oldest first. The limit does not count them.
     branches: Box<[(Offset, Epoch)]>,
-    /// Whether the limits count joins and leaves.
-    counts_members: bool,
+    members: MemberEntries,
+    /// The bytes of the joins and leaves that are [`MemberEntries::Uncounted`] and not retired.
+    member_bytes: usize,
     /// How many of the publications that are not retired are [uncounted](History::is_uncounted).
     uncounted: u32,
-    /// How many of the last retired publications were uncounted. A client misses nothing with them.
+    /// How many of the last retired publications were [skippable](History::is_skippable).
     skipped: u64,
     /// When the latest counted publication was added. Only valid while uncounted ones follow it.
     counted_at: Option<Timestamp>,
+}
+
+/// How a history treats joins and leaves.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum MemberEntries {
+    /// The limits do not count them, and a client that returns does not need them.
+    #[default]
+    Skippable,
+    /// The limits do not count them. A client that lacks a retired one gets a gap, because format 1 has
+    /// such channels and cannot store what was skipped.
+    Uncounted,
+    /// They count like messages.
+    Counted,
 }
 
 /// The memory of a publication. The allocator rounds sizes up, by an eighth on average.
@@ -131,6 +147,7 @@ impl History {
             || self.uncounted()
                 > UNCOUNTED_MAX.min(limits.publications.saturating_mul(UNCOUNTED_MAX))
             || self.bytes > limits.bytes as usize
+            || (self.exceptions.as_ref()).is_some_and(|it| it.member_bytes > MEMBER_BYTES_MAX)
         {
             self.retire();
         }
@@ -191,10 +208,14 @@ impl History {
 
     /// Counts the publications for a channel of this kind.
     pub fn set_kind(&mut self, kind: ChannelKind) {
-        let counts_members = !kind.lists_connections();
-        if counts_members || self.exceptions.is_some() {
-            let exceptions = self.exceptions.get_or_insert_default();
-            (exceptions.counts_members, exceptions.uncounted) = (counts_members, 0);
+        let members = match kind {
+            ChannelKind::Presence => MemberEntries::Uncounted,
+            ChannelKind::User => MemberEntries::Counted,
+            _ => MemberEntries::Skippable,
+        };
+        if members != MemberEntries::Skippable || self.exceptions.is_some() {
+            let known = self.exceptions.get_or_insert_default();
+            (known.members, known.member_bytes, known.uncounted) = (members, 0, 0);
         }
         self.bytes = 0;
         for at in self.retired as usize..self.ring.len() {
@@ -215,15 +236,33 @@ impl History {
         }
     }
 
-    /// Whether no client that returns needs a publication.
+    /// Whether the limits of the namespace leave a publication out.
     fn is_uncounted(&self, publication: &Publication) -> bool {
+        self.is_skippable(publication) || self.is_uncounted_member(publication)
+    }
+
+    /// Whether no client that returns needs a publication.
+    fn is_skippable(&self, publication: &Publication) -> bool {
         match &publication.body {
-            Body::Member(_) => self
-                .exceptions
-                .as_ref()
-                .is_none_or(|known| !known.counts_members),
+            Body::Member(_) => self.members() == MemberEntries::Skippable,
             Body::Message(content) => content.keeping().is_transient,
             _ => false,
+        }
+    }
+
+    fn is_uncounted_member(&self, publication: &Publication) -> bool {
+        matches!(publication.body, Body::Member(_)) && self.members() == MemberEntries::Uncounted
+    }
+
+    fn members(&self) -> MemberEntries {
+        (self.exceptions.as_ref()).map_or_else(MemberEntries::default, |known| known.members)
+    }
+
+    /// What a publication adds to [`Exceptions::member_bytes`].
+    fn member_bytes(&self, publication: &Publication) -> usize {
+        match self.is_uncounted_member(publication) {
+            true => publication.bytes(),
+            false => 0,
         }
     }
 
@@ -238,7 +277,10 @@ impl History {
 
     fn count(&mut self, publication: &Publication) {
         if self.is_uncounted(publication) {
-            self.exceptions.get_or_insert_default().uncounted += 1;
+            let member_bytes = self.member_bytes(publication);
+            let known = self.exceptions.get_or_insert_default();
+            known.uncounted += 1;
+            known.member_bytes += member_bytes;
         } else {
             self.bytes += publication.bytes();
         }
@@ -254,7 +296,7 @@ impl History {
         self.retired_until.map(|at| Timestamp(at.get()))
     }
 
-    /// The offsets of the last retired publications, as far as they were uncounted.
+    /// The offsets of the last retired publications, as far as they were skippable.
     pub fn skipped(&self, head: Offset) -> Range<u64> {
         let count = self.exceptions.as_ref().map_or(0, |known| known.skipped);
         let end = self.earliest(head).0;
@@ -265,7 +307,7 @@ impl History {
     pub fn skipped_before(&self, first: Offset, head: Offset) -> Range<u64> {
         let needed = self
             .kept(Offset::ZERO..first)
-            .rfind(|(_, publication)| !self.is_uncounted(publication));
+            .rfind(|(_, publication)| !self.is_skippable(publication));
         needed.map_or(self.skipped(head).start, |(_, needed)| needed.offset.0 + 1)..first.0
     }
 
@@ -463,9 +505,12 @@ impl History {
             if !is_uncounted {
                 self.bytes -= publication.bytes();
             }
+            let is_skippable = self.is_skippable(publication);
+            let member_bytes = self.member_bytes(publication);
             if let Some(known) = &mut self.exceptions {
                 known.uncounted -= u32::from(is_uncounted);
-                known.skipped = if is_uncounted {
+                known.member_bytes -= member_bytes;
+                known.skipped = if is_skippable {
                     known.skipped.saturating_add(1)
                 } else {
                     0
@@ -501,193 +546,4 @@ impl History {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use proptest::prelude::*;
-    use proto::content::Content;
-    use proto::publication::Body;
-    use proto::time::UnixTime;
-    use std::time::Duration;
-
-    fn publication(offset: u64, len: usize) -> Arc<Publication> {
-        Arc::new(Publication {
-            offset: Offset(offset),
-            body: Body::Message(Content::new("e", "x".repeat(len))),
-            accepted_at: UnixTime(0),
-        })
-    }
-
-    fn offsets(past: &Past) -> Option<Vec<u64>> {
-        match past {
-            Past::Publications(all) => Some(all.iter().map(|p| p.offset.0).collect()),
-            Past::Expired => None,
-        }
-    }
-
-    fn since(history: &History, after: u64, head: u64, audience: Audience) -> Option<Vec<u64>> {
-        offsets(&history.since(Offset(after), Offset(head), audience, usize::MAX))
-    }
-
-    #[test]
-    fn skipped_offsets_of_another_copy_hide_no_later_loss() {
-        let (mut history, head) = (History::default(), Offset(6));
-        history.add_skipped(3..6, head);
-        assert!(history.has_lost(Offset(5), head));
-        history.add_skipped(3..7, head);
-        assert!(history.has_lost(Offset(1), head) && !history.has_lost(Offset(2), head));
-    }
-
-    #[test]
-    fn leaves_neither_push_messages_out_nor_cause_a_gap() {
-        let mut history = History::default();
-        history.set_kind(ChannelKind::Public);
-        let limits = HistoryLimits {
-            publications: 1,
-            ..HistoryLimits::default()
-        };
-        history.append(Timestamp(0), publication(1, 1), &limits);
-        for offset in 2..=3 {
-            let leave = proto::presence::Change::Went {
-                connection: "1.2".parse().unwrap(),
-                user: "42".into(),
-                is_last: true,
-                info: None,
-            };
-            let leave = Publication::of_owner(Offset(offset), Body::Member(leave));
-            history.append(Timestamp(0), Arc::new(leave), &limits);
-        }
-        assert_eq!(since(&history, 0, 3, Audience::Client), Some(vec![1, 2, 3]));
-        assert_eq!(history.skipped_before(Offset(3), Offset(3)), 2..3);
-        assert!(history.skipped_before(Offset(2), Offset(3)).is_empty());
-        history.expire(Timestamp(0) + limits.age * 2, &limits);
-        assert_eq!(since(&history, 1, 3, Audience::Client), Some(vec![2, 3]));
-        assert_eq!(since(&history, 0, 3, Audience::Client), None);
-    }
-
-    #[test]
-    fn a_history_can_age_as_a_whole() {
-        let limits = HistoryLimits {
-            age: Duration::from_secs(1),
-            ages_from_latest: true,
-            ..HistoryLimits::default()
-        };
-        let mut history = History::default();
-        for (offset, now) in [(1, 0), (2, 900), (3, 1_800)] {
-            history.append(Timestamp(now), publication(offset, 1), &limits);
-        }
-        history.expire(Timestamp(2_799), &limits);
-        assert_eq!(since(&history, 0, 3, Audience::Client), Some(vec![1, 2, 3]));
-        // No timer has run since they expired.
-        history.append(Timestamp(2_800), publication(4, 1), &limits);
-        assert_eq!(history.len(), 1);
-    }
-
-    #[test]
-    fn an_answer_ends_early_but_never_empty() {
-        let mut history = History::default();
-        let limits = HistoryLimits {
-            bytes: u32::MAX,
-            ..HistoryLimits::default()
-        };
-        for offset in 1..=3 {
-            history.append(Timestamp(0), publication(offset, 1_000), &limits);
-        }
-        let since = |max| offsets(&history.since(Offset(0), Offset(3), Audience::Gateway, max));
-        assert_eq!(since(1), Some(vec![1]));
-        assert_eq!(since(2_500), Some(vec![1, 2]));
-        assert_eq!(since(usize::MAX), Some(vec![1, 2, 3]));
-    }
-
-    #[test]
-    fn only_clients_get_some_earlier_publications() {
-        let mut history = History::default();
-        for offset in 1..=100 {
-            history.append(
-                Timestamp(0),
-                publication(offset, 1),
-                &HistoryLimits::default(),
-            );
-        }
-        let first = |after, audience| since(&history, after, 100, audience).unwrap()[0];
-        assert_eq!(first(90, Audience::Gateway), 91);
-        assert_eq!(first(90, Audience::Client), 91 - ALONG as u64);
-        assert_eq!(first(3, Audience::Client), 1);
-        assert_eq!(since(&history, 100, 100, Audience::Client), Some(vec![]));
-    }
-
-    #[test]
-    fn without_history_a_gateway_is_repaired_and_a_client_has_a_gap() {
-        let mut history = History::default();
-        let limits = HistoryLimits {
-            publications: 0,
-            ..HistoryLimits::default()
-        };
-        history.append(Timestamp(0), publication(1, 1), &limits);
-        history.append(Timestamp(0), publication(2, 1), &limits);
-        assert_eq!(since(&history, 0, 2, Audience::Client), None);
-        assert_eq!(since(&history, 2, 2, Audience::Client), Some(vec![]));
-        assert_eq!(since(&history, 0, 2, Audience::Gateway), Some(vec![1, 2]));
-        assert_eq!((history.len(), history.is_empty()), (0, false));
-        history.release();
-        assert_eq!(since(&history, 0, 2, Audience::Gateway), None);
-        assert_eq!(since(&history, 1, 2, Audience::Gateway), Some(vec![2]));
-        history.release();
-        assert!(history.is_empty());
-    }
-
-    #[test]
-    fn publications_in_the_history_stay_when_the_repair_log_drops_them() {
-        let mut history = History::default();
-        history.append(Timestamp(0), publication(1, 1), &HistoryLimits::default());
-        history.release();
-        assert_eq!(since(&history, 0, 1, Audience::Client), Some(vec![1]));
-    }
-
-    proptest! {
-        /// An answer is either complete and contiguous, or reports that it is not. Clients
-        /// never get retired publications.
-        #[test]
-        fn since_is_contiguous_or_expired(
-            steps in prop::collection::vec((0_u64..400, 0_usize..200, 0_u64..4), 1..80),
-            publications in 0_u32..20, age_ms in 1_u64..2_000, bytes in 1_u32..4_000,
-            after in 0_u64..80,
-        ) {
-            let limits = HistoryLimits { publications, age: Duration::from_millis(age_ms), bytes, ages_from_latest: false };
-            let mut history = History::default();
-            let mut now = 0;
-            let mut head = 0;
-            let mut released = 0;
-            for (wait, len, release) in steps {
-                now += wait;
-                head += 1;
-                history.append(Timestamp(now), publication(head, len), &limits);
-                for _ in 0..release.min(head - released) {
-                    released += 1;
-                    history.release();
-                }
-                prop_assert!(history.len() <= publications as usize);
-                prop_assert!(history.bytes <= bytes as usize);
-                let kept = history.ring.iter().skip(history.retired as usize);
-                prop_assert_eq!(history.bytes, kept.map(|(_, p)| p.bytes()).sum::<usize>());
-                let front = history.ring.front().map(|(_, p)| p.offset.0);
-                prop_assert!(history.retired == 0 || front > Some(released));
-                prop_assert!(history.expires_at(&limits).is_none_or(|at| at > Timestamp(now)));
-            }
-            let after = after.min(head);
-            let repaired = since(&history, after, head, Audience::Gateway);
-            let want: Vec<u64> = (after + 1..=head).collect();
-            // All publications are in the repair log or in the history.
-            prop_assert!(repaired.is_some() || after < released);
-            if let Some(got) = repaired {
-                prop_assert_eq!(&got, &want);
-            }
-            if let Some(got) = since(&history, after, head, Audience::Client) {
-                prop_assert!(got.ends_with(&want));
-                prop_assert!(got.is_sorted() && got.len() <= want.len() + ALONG);
-                prop_assert!(got.first().is_none_or(|first| *first >= history.earliest(Offset(head)).0));
-            } else {
-                prop_assert!(after + 1 < history.earliest(Offset(head)).0);
-            }
-        }
-    }
-}
+mod tests;

@@ -14,8 +14,9 @@ use super::history::{Audience, History};
 
 /// Most bytes of a page with several messages, so that it fits into a message on the bus.
 const BYTES_MAX: usize = 400 * 1_024;
-/// Most entries that are examined for a page. A channel can have long runs of other entries.
-const EXAMINED_MAX: usize = 10_000;
+/// Most entries that are examined for a page. A rewind reads one page, so this covers all joins and
+/// leaves of a history beside the most messages of a page.
+const EXAMINED_MAX: usize = 20_000;
 
 /// A channel, as far as pages need it.
 pub(super) struct Reader<'a> {
@@ -185,8 +186,12 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// Everything before the loss of a log's end has a truncated epoch, also if it had an earlier
+    /// branch. That shows a gateway where a rewind has to begin.
     fn position_of(&self, offset: Offset) -> Position {
-        let ended = self.branches.iter().find(|(end, _)| offset < *end);
+        let later = || self.branches.iter().filter(|(end, _)| offset < *end);
+        let loss = later().find(|(_, epoch)| epoch.is_truncated());
+        let ended = loss.or_else(|| later().next());
         let epoch = ended.map_or(self.head.epoch, |(_, epoch)| *epoch);
         Position { epoch, offset }
     }

@@ -6,6 +6,7 @@ use proto::publication::Body;
 
 use super::*;
 use crate::shard::channel::Channel;
+use crate::shard::history::UNCOUNTED_MAX;
 
 const EPOCH: Epoch = Epoch(1);
 
@@ -68,6 +69,16 @@ fn the_page_that_crosses_the_lost_end_of_a_log_has_a_gap() {
             assert_eq!((offsets(&whole), whole.gap), (vec![1, 3], gap));
         }
     }
+}
+
+#[test]
+fn messages_before_a_lost_end_have_its_epoch_despite_an_earlier_branch() {
+    let (early, lost, late) = (Epoch(7), Epoch(8).truncated(), Epoch(9));
+    let bodies = [early, lost, late].map(|epoch| [message(1), Body::Branch(epoch)]);
+    let channel = channel(9, bodies.into_iter().flatten());
+    let whole = page(&channel, ReadFrom::Newest, 9);
+    let epochs = Vec::from_iter(whole.iter().map(|(position, _)| position.epoch));
+    assert_eq!(epochs, [lost, lost, late]);
 }
 
 #[test]
@@ -137,9 +148,24 @@ fn a_page_ends_at_its_bytes_and_at_its_work() {
     let first = page(&large, ReadFrom::Oldest, 9);
     assert_eq!((offsets(&first), first.next), (vec![1], Some(at(1))));
 
-    let sparse = channel(20_000, vec![Body::Blank; 10_001]);
+    let sparse = channel(30_000, vec![Body::Blank; 20_001]);
     let first = page(&sparse, ReadFrom::Oldest, 9);
-    assert_eq!((offsets(&first), first.next), (vec![], Some(at(10_000))));
+    assert_eq!((offsets(&first), first.next), (vec![], Some(at(20_000))));
+}
+
+#[test]
+fn one_page_reaches_the_messages_behind_all_leaves_of_a_history() {
+    let leave = Body::Member(proto::presence::Change::Went {
+        connection: "1.2".parse().unwrap(),
+        user: "42".into(),
+        is_last: true,
+        info: None,
+    });
+    let most = usize::from(PAGE_MESSAGES_MAX);
+    let bodies = [vec![message(1); most], vec![leave; UNCOUNTED_MAX as usize]];
+    let channel = channel(PAGE_MESSAGES_MAX.into(), bodies.concat());
+    let newest = page(&channel, ReadFrom::Newest, PAGE_MESSAGES_MAX);
+    assert_eq!((newest.messages.len(), newest.next), (most, None));
 }
 
 #[test]
