@@ -230,7 +230,7 @@ impl Stalls {
                 continue;
             }
             let others = self.nodes.iter().filter(|(other, record)| {
-                **other != node && cluster.may_hold(other) && record.is_current(now)
+                **other != node && can_take_shards(cluster, other) && record.is_current(now)
             });
             // One copy is better than a node that does not serve, but not than one that may.
             let needed = match trouble {
@@ -337,6 +337,12 @@ impl Stalls {
                 .collect(),
         )
     }
+}
+
+/// Whether a node gets shards if it is well. A stalled one does as soon as it is needed.
+fn can_take_shards(cluster: &Cluster, node: &NodeRef) -> bool {
+    let member = cluster.members().get(&node.id);
+    cluster.may_hold(node) && member.is_some_and(|member| !member.drains && !member.off_bus)
 }
 
 fn keeps_failing(now: Timestamp, failures: &VecDeque<Timestamp>) -> bool {

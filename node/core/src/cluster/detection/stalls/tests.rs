@@ -11,6 +11,8 @@ enum State {
     Far,
     Leaseless,
     Dead,
+    OffBus,
+    Drains,
 }
 use State::*;
 
@@ -31,6 +33,11 @@ fn decisions(format: Format, phases: &[(u64, [State; 3])]) -> Vec<String> {
     for (now, states) in (0..).step_by(100).map(Timestamp).zip(beats) {
         let all = || nodes.iter().zip(states.iter().copied());
         for (node, state) in all().filter(|(_, state)| *state != Dead) {
+            let (hears, who) = (state != OffBus, node.clone());
+            cluster.apply(now.0, Command::Bus { node: who, hears });
+            if state == Drains {
+                cluster.apply(now.0, Command::Drain(node.clone()));
+            }
             let mut pairs = PairReport::default();
             for (other, of_other) in all().filter(|(other, _)| *other != node) {
                 let has_lapsed = state == Far || matches!(of_other, Far | Dead);
@@ -165,5 +172,20 @@ fn a_node_that_keeps_failing_is_stalled() {
     assert_eq!(
         decisions(Format::Two, &phases),
         ["18200 c Failures", "43000 c well"]
+    );
+}
+
+#[test]
+fn a_failing_node_is_not_stalled_while_it_is_the_only_possible_standby() {
+    for other in [OffBus, Drains] {
+        let (dead, well) = ((1, [other, Well, Dead]), (8, [other, Well, Well]));
+        let phases = [dead, well, dead, well, dead, well];
+        assert_eq!(decisions(Format::Two, &phases), [""; 0], "{other:?}");
+    }
+    let (dead, well) = ((1, [Well, Well, Dead]), (2, [Well; 3]));
+    let later = (2, [OffBus, Well, Well]);
+    assert_eq!(
+        decisions(Format::Two, &[dead, well, dead, well, dead, well, later]),
+        ["6200 c Failures", "9000 c well"]
     );
 }
