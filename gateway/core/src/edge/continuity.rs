@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use proto::id::{Incarnation, NodeId};
+use proto::id::{Incarnation, NodeId, NodeRef};
 use proto::message::{NodeBeat, Replies, Reply};
 use proto::shard::MapUpdate;
 use proto::time::Timestamp;
@@ -51,6 +51,9 @@ pub(super) struct Continuity {
     /// The first beat of each other cluster.
     others: BTreeMap<u128, Timestamp>,
     refusals: Sign,
+    /// The nodes whose direct links stay behind entries that have arrived before. A restored node can
+    /// get the incarnation and the fences of a process in its lost past, so only its link shows that.
+    links_behind: BTreeMap<NodeRef, Sign>,
 }
 
 /// A node of the own cluster.
@@ -84,9 +87,13 @@ impl Sign {
         self.has_lasted(now)
     }
 
+    fn is_current(self, now: Timestamp) -> bool {
+        self.0.is_some_and(|(_, last)| now.since(last) < PAUSE)
+    }
+
     fn has_lasted(self, now: Timestamp) -> bool {
-        self.0
-            .is_some_and(|(first, last)| last.since(first) >= LASTING && now.since(last) < PAUSE)
+        let is_long = |(first, last): (Timestamp, Timestamp)| last.since(first) >= LASTING;
+        self.is_current(now) && self.0.is_some_and(is_long)
     }
 }
 
@@ -127,18 +134,34 @@ impl Continuity {
             namesake_at,
         };
         self.nodes.insert(beat.from.id.clone(), node);
-        false
+        self.links_behind.retain(|_, sign| sign.is_current(now));
+        self.has_link_behind(now, &beat.from)
+    }
+
+    /// Takes a batch of a direct link that is no repair. `is_behind`: later entries have arrived before.
+    pub(super) fn batch(&mut self, now: Timestamp, from: &NodeRef, is_behind: bool) {
+        if !is_behind {
+            self.links_behind.remove(from);
+        } else if self.links_behind.len() < KNOWN_MAX {
+            let sign = self.links_behind.entry(from.clone()).or_default();
+            sign.repeat(now);
+        }
+    }
+
+    fn has_link_behind(&self, now: Timestamp, node: &NodeRef) -> bool {
+        (self.links_behind.get(node)).is_some_and(|sign| sign.has_lasted(now))
     }
 
     /// Whether these replies confirm that their node has returned to an earlier state.
     pub(super) fn confirms(&self, now: Timestamp, replies: &Replies) -> bool {
         let is_whole_map =
             |reply: &Reply| matches!(reply, Reply::Map { update, .. } if update.since == 0);
-        self.nodes.get(&replies.from.id).is_some_and(|node| {
+        let is_behind = self.nodes.get(&replies.from.id).is_some_and(|node| {
             node.behind.has_lasted(now)
                 && node.is_ahead_of(replies.from.incarnation, replies.map_version)
-                && replies.replies.iter().any(is_whole_map)
-        })
+        });
+        (is_behind || self.has_link_behind(now, &replies.from))
+            && replies.replies.iter().any(is_whole_map)
     }
 
     /// A node has named an owner that this gateway does not accept. Returns whether to ask it for its

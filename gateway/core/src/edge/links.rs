@@ -47,9 +47,13 @@ impl Edge {
         let Some(receiver) = receiver else {
             return;
         };
+        let number = |index: usize| batch.first.saturating_add(index as u64);
+        if link == LinkKind::Direct && !is_repair {
+            let is_behind = number(batch.entries.len()) < receiver.next();
+            self.continuity.batch(now, from, is_behind);
+        }
         let mut fresh = std::mem::take(&mut self.fresh);
         let receipt = receiver.receive(now, batch, &mut fresh);
-        let number = |index: usize| batch.first.saturating_add(index as u64);
         let may_wait = incoming.may_bring_earlier(link, number(batch.entries.len()));
         self.nodes.sign(now, &from.id, effects);
         if receipt.missed > 0 {

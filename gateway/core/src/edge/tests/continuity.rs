@@ -96,6 +96,27 @@ fn a_node_that_stays_behind_its_own_past_was_restored() {
 }
 
 #[test]
+fn a_node_whose_link_stays_behind_was_restored() {
+    let mut bench = Bench::new();
+    let mut run = |seconds: Range<u64>, next: u64| {
+        seconds.into_iter().find_map(|second| {
+            let tail_beat = Batch {
+                from: node("a"),
+                to: me().incarnation,
+                first: next,
+                entries: Vec::new(),
+            };
+            bench.tell(second * 1_000, Input::Message(Message::Batch(tail_beat)));
+            bench.beats_of(second..second + 1, 1, node("a").incarnation.0, 1)
+        })
+    };
+    assert_eq!(run(1..10, 100), None);
+    assert_eq!(run(10..14, 3), None, "late batches");
+    assert_eq!(run(14..15, 100), None);
+    assert_eq!(run(15..30, 3), Some((20, ClusterChange::Restored)));
+}
+
+#[test]
 fn lasting_refusals_lead_to_a_map_that_shows_whether_the_node_only_lags() {
     let mut bench = Bench::new();
     bench.reply(0, "a", whole(&map(7, "a", 7)));
