@@ -283,6 +283,7 @@ impl Reporter {
                         all: reading.clients as u32,
                         plain: reading.plain as u32,
                         losses: self.gateway.vitals.last_hour.losses(),
+                        resets: self.gateway.vitals.last_hour.gaps_reset,
                     },
                 }
             });

@@ -65,6 +65,9 @@ pub enum Error {
     /// This claim lacks the value that the issuer's settings require.
     #[error("the token's claim {0} does not have the value that this app requires")]
     WrongClaim(String),
+    /// An app with `revocable_for` could not revoke the token of this user. The text says why.
+    #[error("the token {0}")]
+    Unrevocable(&'static str, Arc<str>),
     /// The token has expired. Its signature holds, so it proves which user has shown it.
     #[error("the token has expired")]
     Expired(Option<Arc<str>>),
@@ -126,7 +129,9 @@ impl Error {
     pub fn user(&self) -> Option<Arc<str>> {
         match self {
             Self::Expired(user) => user.clone(),
-            Self::Revoked(user) | Self::Blocked(user) => Some(Arc::clone(user)),
+            Self::Revoked(user) | Self::Blocked(user) | Self::Unrevocable(_, user) => {
+                Some(Arc::clone(user))
+            }
             _ => None,
         }
     }
@@ -148,7 +153,7 @@ impl Error {
             Self::UnknownIssuer => "unknown_issuer",
             Self::UnknownKey(_) => "unknown_key",
             Self::KeysUnavailable => "keys_unavailable",
-            Self::WrongClaim(_) => "wrong_claim",
+            Self::WrongClaim(_) | Self::Unrevocable(..) => "wrong_claim",
             Self::Revoked(_) => "revoked_token",
             Self::Blocked(_) => "blocked_user",
             Self::StandingUnknown => "standing_unknown",

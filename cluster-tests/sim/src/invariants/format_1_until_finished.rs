@@ -2,15 +2,30 @@
 //! decode.
 
 use super::{Verdict, broken};
+use crate::coverage::Case;
 use crate::trace::{Fact, Trace};
 
+/// What an owner sends at the request of a gateway, which can learn of a new format before the owner.
+pub const STANDINGS: &str = "standings";
+
 pub fn check(trace: &Trace) -> Verdict {
+    let mut is_finished = false;
     for (entry, fact) in trace.facts() {
-        if let Fact::TooNew { process, what } = fact {
-            return broken(
-                entry,
-                format!("{process} sends {what} before the upgrade is finished"),
-            );
+        match fact {
+            Fact::Committed {
+                command: Case::Format,
+                ..
+            } => is_finished = true,
+            Fact::TooNew {
+                what: STANDINGS, ..
+            } if is_finished => _ = trace.count(Case::ExcusedRevocationAtLaggingOwner),
+            Fact::TooNew { process, what } => {
+                return broken(
+                    entry,
+                    format!("{process} sends {what} before the upgrade is finished"),
+                );
+            }
+            _ => {}
         }
     }
     Ok(())

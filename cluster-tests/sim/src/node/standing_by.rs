@@ -21,6 +21,7 @@ use proto::time::{Timestamp, UnixTime};
 
 use super::inheriting::{Inheritance, note_records};
 use super::{Node, Outgoing, WORKERS, Worker};
+use crate::invariants::format_1_until_finished::STANDINGS;
 use crate::mistakes::Mistake;
 use crate::trace::{Fact, Process, Trace};
 use crate::workload::{self, order_of};
@@ -339,7 +340,6 @@ impl Node {
                         other,
                         Record::Closed(_)
                             | Record::Dismiss
-                            | Record::Standings(_)
                             | Record::Fragment(_)
                             | Record::Skipped { .. }
                     ),
@@ -349,6 +349,8 @@ impl Node {
                     "a new kind of record",
                     trace,
                 );
+                let is_standing = |record: &Arc<Record>| matches!(**record, Record::Standings(_));
+                self.check_format(part.records.iter().any(is_standing), STANDINGS, trace);
                 note_records(&part.records, trace);
                 let proposal = self.mistake.recruited(&self.agreed, &to, &part);
                 out.proposals.extend(proposal);

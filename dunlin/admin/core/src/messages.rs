@@ -89,6 +89,13 @@ pub struct Clients {
     pub plain: u32,
     /// Times that clients have missed messages in the last hour.
     pub losses: u32,
+    /// Those of the losses that were [resets](ClientProblems::gaps_reset). Version 0.2.0 does not report it.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub resets: u32,
+}
+
+fn is_zero(number: &u32) -> bool {
+    *number == 0
 }
 
 /// A request for vitals, repeated once a second while a dashboard is open.

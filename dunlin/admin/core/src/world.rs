@@ -59,7 +59,7 @@ pub(crate) fn notice(name: &str, incarnation: u64, plain: u32) -> Notice {
         clients: Clients {
             all: 2 * plain,
             plain,
-            losses: 0,
+            ..Clients::default()
         },
     };
     Notice {

@@ -13,6 +13,8 @@ pub enum Note {
     Malformed(String),
     /// The next unsubscribe of this channel is the server's decision, for this reason.
     Revocation(ChannelName, &'static str),
+    /// The next unsubscribe of this channel tells the client of a gap, with this text.
+    Gap(ChannelName, &'static str),
 }
 
 impl Context<'_> {

@@ -85,13 +85,15 @@ impl Grant {
     /// Checks that a revocation could end the token, and would be kept until it has expired.
     pub(super) fn check_revocable(&self, life_max: Duration, now: UnixTime) -> Result<(), Error> {
         let is_valid = |user: &User| ChannelName::of_user(&user.id).is_ok();
-        let problem = if self.has_invalid_user
-            || !self.user.as_ref().map_or(!self.has_subject, is_valid)
-        {
-            "names a user that cannot be revoked; an id is an integer, or a text of at most 128 bytes without control characters"
-        } else if self.user.is_none() {
+        if self.has_invalid_user || !self.user.as_ref().map_or(!self.has_subject, is_valid) {
+            return Err(Error::Malformed(
+                "names a user that cannot be revoked; an id is an integer, or a text of at most 128 bytes without control characters",
+            ));
+        }
+        let Some(user) = &self.user else {
             return Ok(());
-        } else if self.issued_at == 0 {
+        };
+        let problem = if self.issued_at == 0 {
             "has no iat as a number, which an app with revocable_for_s requires"
         } else if self.issued_at > now.secs() + AHEAD_SECS_MAX {
             return Err(Error::Early);
@@ -100,7 +102,7 @@ impl Grant {
         } else {
             return Ok(());
         };
-        Err(Error::Malformed(problem))
+        Err(Error::Unrevocable(problem, user.id.clone()))
     }
 
     /// All of it, for operators.

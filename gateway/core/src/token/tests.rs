@@ -144,6 +144,24 @@ fn nothing_in_a_token_decides_how_it_is_verified() {
 }
 
 #[test]
+fn a_token_that_could_not_be_revoked_is_refused_under_the_name_of_its_user() {
+    let app = App {
+        revocable_for: Some(Duration::from_secs(60)),
+        ..app()
+    };
+    let check = |claims| verify(&app, &signed(r#"{"alg":"HS256","kid":"key"}"#, claims), NOW);
+    assert!(check(r#"{"sub":"42","iat":1000,"exp":1060}"#).is_ok());
+    for claims in [
+        r#"{"sub":"42","iat":1000,"exp":1061}"#,
+        r#"{"sub":"42","exp":1060}"#,
+    ] {
+        let error = check(claims).unwrap_err();
+        assert_eq!(error.user().as_deref(), Some("42"), "{error}");
+        assert!(error.to_string().contains("revocable_for_s"), "{error}");
+    }
+}
+
+#[test]
 fn dates_may_have_decimals() {
     let header = r#"{"alg":"HS256","kid":"key"}"#;
     let verified = |claims: &str| verify(&app(), &signed(header, claims), NOW);

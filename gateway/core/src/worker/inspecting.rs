@@ -205,9 +205,9 @@ impl Channels {
             *of == index && *channel == key.channel
         });
         let reason = revoked.last().map(|(.., reason)| reason);
-        let reason = reason.or(refusal.map(ErrorCode::as_str));
-        if let Some(reason) = reason {
-            event = event.because("revoked", reason);
+        let reason = reason.or(refusal.map(|code| ("revoked", code.as_str())));
+        if let Some((label, message)) = reason {
+            event = event.because(label, message);
         }
         let ended = self
             .progress(index, clients.waiting_frames(index), Some(key))

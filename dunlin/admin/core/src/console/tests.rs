@@ -267,6 +267,35 @@ fn a_gateway_of_the_earlier_release_may_hide_a_signed_subscriber() {
 }
 
 #[test]
+fn a_client_that_could_not_resume_is_not_advised_to() {
+    let closed = event(Kind::Close, "client_closed", AT - 1, span(0, 4, 4));
+    let next = |gap: Event| case(None, vec![closed.clone(), gap]).explain().next;
+    let gap = |reason, at| event(Kind::Gap, reason, at, vec![]);
+    assert!(next(gap("expired", AT + 9)).contains("raise history_publications"));
+    assert!(next(gap("epoch", AT + 9)).ends_with("reload its state after a gap."));
+    assert!(next(gap("expired", AT - 9)).contains("A client that resumes"));
+
+    let mut banned = case(None, vec![closed]);
+    banned.survey.replies[0].1.restrictions = Some(crate::revoking::Restrictions {
+        issued_before: None,
+        blocked_until: Some(AT / 1_000 + 60),
+    });
+    assert!(banned.explain().next.contains("--unblock"));
+}
+
+#[test]
+fn an_unknown_verdict_names_the_start_of_its_gateway() {
+    let mut subscriptions = span(9, 9, 9);
+    subscriptions[0].has_past = true;
+    for (started_at, is_named) in [(AT, false), (AT + 1, true)] {
+        let mut case = case(Some(subscriptions.clone()), vec![]);
+        case.survey.replies[0].1.started_at = started_at;
+        let sentence = case.explain().sentence;
+        assert_eq!(sentence.contains("g1 has started"), is_named, "{sentence}");
+    }
+}
+
+#[test]
 fn an_empty_history_proves_nothing_after_a_crash() {
     for (has_crashed, expected) in [(false, NeverPublished), (true, Unknown)] {
         let located = Located::Absent {

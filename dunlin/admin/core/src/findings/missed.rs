@@ -24,6 +24,7 @@ const RETURNING: Duration = Duration::from_secs(300);
 const DID: &str = "Yes";
 const MAY_HAVE: &str = "Possibly";
 const BY_CHOICE: &str = "Only by choice";
+const RESET: &str = "Channels with ack = \"owner\" were reset when their node failed";
 
 /// Names all losses, the most urgent first. The answer is yes if any of them is certain.
 pub(super) fn missed(seen: &ClusterView<'_>, members: &Members, problems: &[Problem]) -> Answer {
@@ -36,7 +37,9 @@ pub(super) fn missed(seen: &ClusterView<'_>, members: &Members, problems: &[Prob
     let ended = ended(seen, RECENT);
     let unheard = seen.gateways_owing_vitals(members);
     let is_unknown = !unheard.is_empty() || !seen.has_bus;
-    let [unexplained, by_choice] = gaps(seen);
+    let explains_resets = explains_resets(seen, members);
+    let [unexplained, by_choice] = gaps(seen, explains_resets);
+    let [losses_of_ended, resets_of_ended] = gaps_of_ended(&ended, explains_resets);
     let mut all: Vec<Answer> = state_lost(seen)
         .into_iter()
         .chain(of(Impact::Loss, DID))
@@ -46,7 +49,7 @@ pub(super) fn missed(seen: &ClusterView<'_>, members: &Members, problems: &[Prob
 
     all.extend(locked_out(seen, &ended));
     all.extend(interrupted_clients(seen, &ended, true));
-    all.extend(losses_of_ended(&ended));
+    all.extend(losses_of_ended);
     all.extend(of_gateways(seen, |troubles| troubles.plain_slow).map(|(names, clients)| {
         let why = format!(
             "{} read too slowly and missed messages. They cannot resume, and {names} disconnected them in the last hour.",
@@ -64,7 +67,7 @@ pub(super) fn missed(seen: &ClusterView<'_>, members: &Members, problems: &[Prob
             Answer::new(State::Good, MAY_HAVE, why)
         }),
     );
-    all.extend(by_choice);
+    all.extend(by_choice.into_iter().chain(resets_of_ended));
     all.extend(late_resumes(seen));
 
     let is_certain = all.iter().any(|answer| answer.say == DID);
@@ -117,14 +120,18 @@ fn state_lost(seen: &ClusterView<'_>) -> Option<Answer> {
     Some(Answer::new(State::Bad, DID, why).with_alert(alerts::HISTORY_LOST))
 }
 
-/// The gaps that the configuration does not explain, and those that it does: a failover resets
-/// the channels that are not replicated.
-fn gaps(seen: &ClusterView<'_>) -> [Option<Answer>; 2] {
+/// Whether the channels that are not replicated were reset by choice: in a failover, or in the start of
+/// a single server.
+fn explains_resets(seen: &ClusterView<'_>, members: &Members) -> bool {
     let mut recent = (seen.journal.iter()).filter(|entry| seen.now.since(entry.at) < RECENT);
+    let has_failover = recent.clone().any(|entry| entry.is(EventKind::FailedOver));
     // A failover to a partial copy also resets channels that are replicated.
-    let has_failover = recent.clone().any(|entry| entry.is(EventKind::FailedOver))
-        && !recent.any(|entry| entry.is_partial_copy());
-    let by_choice = |troubles: &ClientProblems| if has_failover { troubles.gaps_reset } else { 0 };
+    members.standbys.is_empty() || has_failover && !recent.any(|entry| entry.is_partial_copy())
+}
+
+/// The gaps that the configuration does not explain, and those that it does.
+fn gaps(seen: &ClusterView<'_>, explains_resets: bool) -> [Option<Answer>; 2] {
+    let by_choice = |troubles: &ClientProblems| troubles.gaps_reset * u32::from(explains_resets);
     let unexplained = |troubles: &ClientProblems| {
         (troubles.gaps_reset - by_choice(troubles)).saturating_add(troubles.gaps_expired)
     };
@@ -138,7 +145,6 @@ fn gaps(seen: &ClusterView<'_>) -> [Option<Answer>; 2] {
         let why = format!("{first}. {names} announced {gaps} in the last hour{example}.");
         Some(Answer::new(state, say, why))
     };
-    let reset = "Channels with ack = \"owner\" were reset when their node failed";
     [
         answer(
             State::Bad,
@@ -146,7 +152,7 @@ fn gaps(seen: &ClusterView<'_>) -> [Option<Answer>; 2] {
             "Subscribers have missed messages",
             &unexplained,
         ),
-        answer(State::Good, BY_CHOICE, reset, &by_choice),
+        answer(State::Good, BY_CHOICE, RESET, &by_choice),
     ]
 }
 
@@ -212,14 +218,24 @@ fn locked_out(seen: &ClusterView<'_>, ended: &[EndedGateway<'_>]) -> Option<Answ
     Some(Answer::new(State::Wait, MAY_HAVE, why))
 }
 
-fn losses_of_ended(ended: &[EndedGateway<'_>]) -> Option<Answer> {
-    let losses = ended
-        .iter()
-        .map(|gateway| u64::from(gateway.clients.losses))
-        .sum();
-    (losses > 0).then(|| {
-        let times = counted(losses, "time");
-        let why = format!("Clients of gateways that have ended since missed messages {times}.");
-        Answer::new(State::Wait, DID, why)
-    })
+/// Like [`gaps`], for the gateways that have ended.
+fn gaps_of_ended(ended: &[EndedGateway<'_>], explains_resets: bool) -> [Option<Answer>; 2] {
+    let (mut losses, mut resets) = (0, 0);
+    for clients in ended.iter().map(|gateway| gateway.clients) {
+        let by_choice = clients.resets * u32::from(explains_resets);
+        losses += u64::from(clients.losses.saturating_sub(by_choice));
+        resets += u64::from(by_choice);
+    }
+    [
+        (losses > 0).then(|| {
+            let times = counted(losses, "time");
+            let why = format!("Clients of gateways that have ended since missed messages {times}.");
+            Answer::new(State::Wait, DID, why)
+        }),
+        (resets > 0).then(|| {
+            let gaps = counted(resets, "gap");
+            let why = format!("{RESET}. Gateways that have ended since announced {gaps}.");
+            Answer::new(State::Good, BY_CHOICE, why)
+        }),
+    ]
 }

@@ -339,6 +339,40 @@ fn gaps_are_expected_only_if_the_configuration_explains_them() {
 }
 
 #[test]
+fn resets_stay_a_choice_when_their_gateway_has_ended() {
+    let mut world = World::new(3, 2);
+    let clients = crate::messages::Clients {
+        losses: 4,
+        resets: 4,
+        ..Default::default()
+    };
+    world.journal.add(Entry {
+        at: event(EventKind::FailedOver, "", "", 30).at,
+        what: crate::journal::EventDetails::Gateway {
+            gateway: proto::id::GatewayRef {
+                id: "g9".parse().unwrap(),
+                incarnation: proto::id::Incarnation(1),
+            },
+            rebirths: 0,
+            event: crate::journal::GatewayEvent::Stopped,
+            clients,
+        },
+    });
+    let loss = "Yes: Clients of gateways that have ended since missed messages 4 times.";
+    world.expect(Missed, Wait, loss);
+    (world.journal).add_event(&event(EventKind::FailedOver, "n3", "n1", 60));
+    world.expect(Missed, Good, "Only by choice: Channels with ack = \"owner\" were reset when their node failed. Gateways that have ended since announced 4 gaps.");
+}
+
+#[test]
+fn the_start_of_a_single_server_explains_resets() {
+    let mut world = World::new(1, 1);
+    world.members.standbys.clear();
+    world.gateway("g1").last_hour.gaps_reset = 3;
+    world.expect(Missed, Good, "Only by choice: Channels with ack = \"owner\" were reset when their node failed. g1 announced 3 gaps in the last hour.");
+}
+
+#[test]
 fn gaps_after_a_failover_to_a_partial_copy_are_not_by_choice() {
     let mut world = World::new(3, 2);
     let failover = event(EventKind::FailedOver, "n3", "n1", 60);

@@ -460,7 +460,10 @@ impl Centrifuge {
         context: &mut Context<'_>,
     ) {
         if self.subscriptions.get(channel.as_str()).is_some() {
-            context.note(protocol::Note::Revocation(channel.clone(), reason));
+            context.note(match code == unsubscribe::INSUFFICIENT_STATE.0 {
+                true => protocol::Note::Gap(channel.clone(), reason),
+                false => protocol::Note::Revocation(channel.clone(), reason),
+            });
         }
         match self
             .unsubscribe(channel.as_str(), context)

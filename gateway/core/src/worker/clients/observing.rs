@@ -17,6 +17,9 @@ use crate::protocol::{Action, Note, Notice, RefusedRequest};
 use crate::worker::{Count, Effect};
 use crate::workers::ConnectionIndex;
 
+/// Why the server ends a subscription.
+type LabelAndMessage = (&'static str, &'static str);
+
 /// Most users of one connection. It can be another user in each presence channel.
 const USERS_MAX: usize = 16;
 /// Most names of libraries that clients share, and the most bytes of each.
@@ -67,7 +70,7 @@ pub(in crate::worker) struct Observer {
     /// While a slow client is cut off: at least so many of its publications are dropped.
     pub(super) dropping: u64,
     /// The reasons of unsubscribes that wait among the tasks.
-    pub(in crate::worker) revocations: Vec<(ConnectionIndex, ChannelName, &'static str)>,
+    pub(in crate::worker) revocations: Vec<(ConnectionIndex, ChannelName, LabelAndMessage)>,
 }
 
 /// The close of a client, before its subscriptions are added.
@@ -232,7 +235,14 @@ impl<S: io::Write> Clients<S> {
                 Event::refusal(Operation::Request, "malformed", &message),
             ),
             Note::Revocation(channel, reason) => {
-                self.observer.revocations.push((index, channel, reason))
+                self.observer
+                    .revocations
+                    .push((index, channel, ("revoked", reason)))
+            }
+            Note::Gap(channel, reason) => {
+                self.observer
+                    .revocations
+                    .push((index, channel, ("gap", reason)))
             }
         }
     }

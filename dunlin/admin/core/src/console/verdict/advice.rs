@@ -142,8 +142,33 @@ impl Case {
             (.., Some(name)) => format!(
                 "Clients subscribe to {name}, and the backend publishes to {channel}. Use one name in both."
             ),
-            (verdict, ..) => usual_step(verdict).into(),
+            (verdict, ..) => (self.special_step(verdict))
+                .unwrap_or_else(|| usual_step(verdict))
+                .into(),
         }
+    }
+
+    /// The step for a client that could not have received the message by resuming.
+    fn special_step(&self, verdict: Verdict) -> Option<&'static str> {
+        let (Located::Possible(target), Verdict::NotConnected | Verdict::Refused | Verdict::CutOff) =
+            (&self.located, verdict)
+        else {
+            return None;
+        };
+        let mut restrictions = self.replies().filter_map(|it| it.restrictions);
+        if restrictions.any(|it| it.blocked_until > Some(self.now / 1_000)) {
+            return Some("If the user should not be blocked, run `dunlin revoke USER --unblock`.");
+        }
+        let gap = self.events().find(|event| {
+            event.kind == Kind::Gap && event.is_in(&self.key) && Some(event.at) >= target.at
+        });
+        let gap = gap.filter(|_| verdict == Verdict::NotConnected)?;
+        Some(match gap.reason.as_deref() {
+            Some("expired") => {
+                "The client came back later than the history reaches, and got a gap. Let it reload its state after a gap, or raise history_publications and history_age_s."
+            }
+            _ => "The client came back, and got a gap. Let it reload its state after a gap.",
+        })
     }
 }
 
@@ -153,10 +178,10 @@ fn usual_step(verdict: Verdict) -> &'static str {
             "Check the name of the channel in the backend, the response to its publish, and whether it has excluded this connection."
         }
         Verdict::NotConnected => {
-            "Let the client resume, so that it gets what is published while it is away."
+            "Check why the client was away, and whether it renews its token. A client that resumes gets what was published meanwhile."
         }
         Verdict::NotSubscribed => {
-            "Compare the client's subscriptions with the name of the channel."
+            "Check when the client subscribes and unsubscribes, and compare the names of its channels."
         }
         Verdict::Refused => {
             "Correct the cause of the refusal; the reference of errors explains each reason."

@@ -72,12 +72,13 @@ impl Case {
             .excluded
             .is_some_and(|id| id.to_string() == span.connection);
         let unknown = |reason: String| Verdict::Unknown.because(reason);
+        let restart = self.later_start(span, target).unwrap_or_default();
         let finding = match (self.place(span, target), span.end) {
             (Place::Before, _) => return None,
             _ if is_excluded => Verdict::NeverPublished
                 .because(format!("the publisher of {message} has excluded {client}")),
             (Place::Unclear, _) => unknown(format!(
-                "{client} has been subscribed, but the history does not show whether that includes {message}"
+                "{client} has been subscribed, but the history does not show whether that includes {message}{restart}"
             )),
             (Place::Past, _) => match self.gap(span, target) {
                 Some(gap) => Verdict::CutOff.because(format!(
@@ -85,7 +86,7 @@ impl Case {
                     cause(gap)
                 )),
                 None => unknown(format!(
-                    "{client} has had a gap or a cached event after {message}, and what was written before is not kept"
+                    "{client} has had a gap or a cached event after {message}, and what was written before is not kept{restart}"
                 )),
             },
             (Place::Written, _) => self.judge_write(span, target, &client, &message),
@@ -109,6 +110,15 @@ impl Case {
             connection: Some(span.connection.clone()),
             may_return: true,
             finding,
+        })
+    }
+
+    /// A further clause, if the gateway of a subscription has started after the message.
+    fn later_start(&self, span: &Span<'_>, target: &Target) -> Option<String> {
+        let mut replies = self.survey.replies.iter();
+        let (name, evidence) = replies.find(|(name, _)| name == span.gateway)?;
+        (evidence.started_at > target.at?).then(|| {
+            format!("; gateway {name} has started after the message, and has no earlier record")
         })
     }
 
