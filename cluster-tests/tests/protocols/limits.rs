@@ -107,6 +107,18 @@ async fn a_client_that_subscribes_to_thousands_of_channels_is_stopped() -> Resul
 }
 
 #[tokio::test]
+async fn an_event_stream_has_no_more_subscriptions_than_other_clients() -> Result<()> {
+    let server = Dev::start_configured("[limits]\nsubscriptions_max = 2\n", &[]).await?;
+    EventStream::open(&server, "channel=a&channel=b&channel=b", "").await?;
+    let target = format!("/app/{KEY}/sse?channel=a&channel=b&channel=c");
+    let refused = get(&server.clients, &target).await?;
+    assert_eq!(refused.status, 400, "{refused:?}");
+    assert!(refused.body.contains("2 channels (subscriptions_max)"));
+    assert_eq!(limited(&server, "subscriptions").await?, 1.0);
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_client_that_connects_and_disconnects_in_a_loop_is_stopped() -> Result<()> {
     let limits = "[limits]\nconnects_per_ip_per_s = 1\n";
     let server = Dev::start_configured(limits, &["--trusted-proxies", "none"]).await?;

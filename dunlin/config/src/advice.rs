@@ -17,7 +17,10 @@ pub(crate) fn top_level_keys() -> Vec<String> {
 /// What to write instead of a key that is not among the `known` ones of its table.
 pub(crate) fn about_unknown_key(key: &str, known: &[&str]) -> String {
     let mut places = Vec::new();
-    if top_level_keys().iter().any(|known| known == key) {
+    let is_header = |table: &layout::Table| table.header.trim_matches(['[', ']']) == key;
+    if let Some(table) = layout::tables().into_iter().find(is_header) {
+        places.push(format!("in no other table; write {}", table.header));
+    } else if top_level_keys().iter().any(|known| known == key) {
         places.push("at the top of the file, before the first table".to_owned());
     }
     let tables = layout::tables().into_iter();
@@ -104,6 +107,7 @@ mod tests {
             (app, "Client-Events = true", "mean `client_events`?"),
             (app, "ack = 'disk'", "it belongs in [[namespaces]]"),
             (app, "[apps.webhooks]", "the line [[apps.webhooks]]"),
+            (app, "[apps.limits]", "in no other table; write [limits]"),
             (app, "colour = 1", "expected one of `id`, `key`"),
             ("", "client_events = true", "it belongs in [[apps]]"),
             ("", "connections_max = 1", "in [[apps]], or in [limits]"),

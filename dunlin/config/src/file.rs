@@ -151,7 +151,7 @@ pub(crate) struct NamespaceConfig {
     )]
     #[schemars(with = "Option<String>")]
     pub app: Option<AppId>,
-    /// Maximum publications in the history of a channel; 0 disables history. In a `presence-` channel, joins and leaves count too. Clients may resume further back, because gateways also keep the last 30 s.
+    /// Maximum publications in the history of a channel; 0 disables history. Clients may resume further back, because gateways also keep the last 30 s.
     #[serde(deserialize_with = "written::count", default = "history_publications")]
     pub(crate) history_publications: u32,
     /// Seconds for which publications stay in the history.

@@ -96,7 +96,7 @@ pub fn page() -> String {
          all other changes need one.\n\n\
          **Values** have the same format in flags, variables and the file. White space, line ends and quotes around a value are ignored. An empty \
          variable or key counts as not set. A time is a number of seconds, or has a unit: `30s`, `5m`, `2h`, `1d`. A size is a number of \
-         bytes, or has a unit: `64k`, `10MB`, `1GiB`. k, M and G are always powers of 1024. The items of a list are separated by commas, spaces or line ends. \
+         bytes, or has a unit: `64k`, `10MB`, `1GiB`. k, M, G and T are always powers of 1024. The items of a list are separated by commas, spaces or line ends. \
          In the file, a number can be in quotes, and a text can be a number.\n\n\
          **Secrets** need not be in the file. `{ env = \"NAME\" }` or `{ file = \"PATH\" }` can replace the text of `apps_database`, `bus`, `bus_user` and `bus_password`, \
          of an app's `id`, `key`, `secret` and `previous_secret`, of an issuer's `public_key` and `secret`, of Centrifuge's `api_key`, secrets and public keys, and of the `url` and headers of a webhook or proxy. A missing or empty secret is an error for the commands \

@@ -24,6 +24,7 @@ use crate::connect::{Attempt, RefusalCause, event_source};
 use crate::context::Context;
 use crate::core::access::{Authorization, Caller, Principal, Proof, Subscribe};
 use crate::core::admission::users::TOO_MANY;
+use crate::core::limits::Limiter;
 use crate::core::token::Grant;
 use crate::core::worker::Transport;
 use crate::cors::{allow_origin, preflight};
@@ -88,6 +89,12 @@ async fn open(attempt: &Attempt, app: Option<&Arc<App>>) -> Result<Response, Pro
     };
     let stream = stream_parameters(&request.uri, &request.headers, (&app.bounds, alphabet))
         .map_err(|(code, message)| Problem::new(code, message))?;
+    let most = attempt.context.config.limits.connection.subscriptions_max;
+    if stream.channels.len() > most as usize {
+        (attempt.context.metrics).count_limited(Limiter::Subscriptions, 1);
+        let message = format!("a stream may have {most} channels (subscriptions_max); name fewer");
+        return Err(Problem::new(ErrorCode::BadRequest, message));
+    }
     let grant = match bearer(&request.headers).or(stream.token.as_deref()) {
         Some(token) => Some(attempt.context.verify_token(app, token).await?),
         None => None,

@@ -279,6 +279,7 @@ mod tests {
         }
         assert_eq!(parse_budget("1.5GB"), Ok(1_536 * MIB));
         assert_eq!(parse_budget("1.3G"), Ok(1_395_864_371));
+        assert_eq!(parse_budget("1TiB"), Ok(MIB * MIB));
         assert_eq!(parse_budget("0"), Ok(0));
         for text in ["512", "15MiB", "0.1b", "-1G", "50%", "much", "1.5"] {
             assert!(parse_budget(text).unwrap_err().contains("16MiB"), "{text}");

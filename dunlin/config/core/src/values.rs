@@ -88,6 +88,10 @@ const SIZES: &[(&str, u64)] = &[
     ("gb", 1 << 30),
     ("gi", 1 << 30),
     ("gib", 1 << 30),
+    ("t", 1 << 40),
+    ("tb", 1 << 40),
+    ("ti", 1 << 40),
+    ("tib", 1 << 40),
 ];
 
 /// Parses a number with a unit, or a sum such as `1m30s`, as a multiple of `one`. A number

@@ -82,8 +82,8 @@ enum Question {
 /// The server to query, and the output format.
 #[derive(Debug, Args)]
 pub(super) struct AdminTarget {
-    /// Admin address of a gateway or node: HOST:PORT, or a URL. If it requires a token, set
-    /// DUNLIN_ADMIN_TOKEN to a token with the scope cluster:read.
+    /// Admin address: HOST:PORT, or a URL. If it requires a token, set DUNLIN_ADMIN_TOKEN. Unless
+    /// the command needs more, a gateway's address and the scope cluster:read are enough.
     #[arg(
         long,
         env = "DUNLIN_ADMIN_URL",
@@ -521,7 +521,7 @@ fn print_channel(answer: &Channel) -> String {
             (
                 "kept",
                 format!(
-                    "{} publications, from offset {}",
+                    "{} entries (messages, joins, leaves, new epochs), from offset {}",
                     state.kept, state.earliest
                 ),
             ),

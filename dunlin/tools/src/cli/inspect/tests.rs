@@ -197,7 +197,7 @@ fn channel_is_printed_with_its_followers() {
     assert_eq!(
         print_channel(&channel),
         "channel  news\napp      a\nshard    9\nowner    n (incarnation 4)\nfence    11\n\
-         epoch    00000000000000ab\noffset   20\nkept     10 publications, from offset 11\nack      standby\n\n\
+         epoch    00000000000000ab\noffset   20\nkept     10 entries (messages, joins, leaves, new epochs), from offset 11\nack      standby\n\n\
          gateway  incarnation  subscribers last reported\n\
          g                  1                          3\n"
     );
