@@ -104,8 +104,8 @@ pub async fn start(
 }
 
 /// Waits until the apps of all sources are known, because a client with an unknown key never
-/// reconnects. A gateway that has apps does not wait long: nodes of the preview release send
-/// none. Then waits while the cluster stores their webhooks, because no endpoint would receive the
+/// reconnects. A gateway that has apps does not wait long, so that it serves these while a source is
+/// away. Then waits while the cluster stores their webhooks, because no endpoint would receive the
 /// events until then. `false`: the shutdown has begun.
 async fn await_apps(config: &Config, mut shutdown: watch::Receiver<bool>) -> bool {
     const APPS_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(1);

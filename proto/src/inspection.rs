@@ -38,15 +38,12 @@ pub enum Question {
         /// The shard.
         shard: ShardId,
     },
-    /// The busiest channels of the shards that a node owns. Only that node can answer. A
-    /// node of an earlier version rejects the message, so a gateway sends this question in
-    /// a message of its own.
+    /// The busiest channels of the shards that a node owns. Only that node can answer.
     Busiest {
         /// The node.
         node: NodeId,
     },
-    /// The latest publications of a channel. Only its owner can answer. Like `Busiest`, this
-    /// question travels in a message of its own.
+    /// The latest publications of a channel. Only its owner can answer.
     Latest {
         /// The channel.
         key: ChannelKey,

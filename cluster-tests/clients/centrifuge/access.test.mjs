@@ -1,15 +1,13 @@
-// Each way to read, with each kind of channel and each credential.
+// Tokens that carry the claims of other kinds of token. ../access/table.txt has the ordinary ones.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { RawClient } from "../support.mjs";
-import { Bare, Client, code, inSeconds, laravel, near, shared as app, sign } from "./support.mjs";
+import { Bare, Client, code, inSeconds, near, shared as app, sign } from "./support.mjs";
 
 const [OPEN, LIVE, OF_USERS, NAMED, CLOSED, ASKED, DOLLAR, LISTED, UNLISTED] = ["open.a", "live.a", "news", "closed.42", "closed.7", "asked.a", "$open.a", "open.a#42", "open.a#7"];
 const [PRIVATE, OTHERS, ENCRYPTED, PRESENCE, OF_USER] = ["private-user.42", "private-user.7", "private-encrypted-a", "presence-a", "#server-to-user-42"];
-/** The names that Pusher's alphabet has. */
-const NARROW = [OPEN, LIVE, OF_USERS, NAMED, CLOSED, ASKED, PRIVATE, OTHERS, ENCRYPTED, PRESENCE];
-const CHANNELS = [...NARROW, DOLLAR, LISTED, UNLISTED, OF_USER];
+const CHANNELS = [OPEN, LIVE, OF_USERS, NAMED, CLOSED, ASKED, PRIVATE, OTHERS, ENCRYPTED, PRESENCE, DOLLAR, LISTED, UNLISTED, OF_USER];
 
 const claims = { sub: "42", exp: inSeconds(600) };
 const provider = { secret: "the secret of the identity provider" };
@@ -30,9 +28,10 @@ async function centrifuge(t, ...commands) {
   return client.reply(commands.length).finally(() => client.socket.terminate());
 }
 
-async function pusher(t, channel, credentials) {
+async function pusher(t, channel, auth) {
   const client = new RawClient(t, `${app.path}?protocol=7`);
-  client.send("pusher:subscribe", { channel, ...credentials((await client.established()).socket_id) });
+  await client.established();
+  client.send("pusher:subscribe", { channel, auth });
   const { event } = await client.frames.when("an answer", (frames) => frames[1]);
   client.socket.terminate();
   return event.endsWith("subscription_succeeded");
@@ -61,12 +60,10 @@ const WAYS = {
     { none: [OPEN], issuer: [OPEN, OF_USERS, NAMED, PRIVATE, LISTED], connection: [OPEN, OF_USERS, LISTED] },
   ],
   "Pusher's subscribe": [
-    (t, channel, auth) => pusher(t, channel, () => ({ auth })),
+    pusher,
     { none: [OPEN, LIVE], app: [OPEN, LIVE, NAMED, PRIVATE, PRESENCE], issuer: [OPEN, LIVE, NAMED, PRIVATE], other: [OPEN, LIVE] },
   ],
-  "Pusher's rewind": [(t, channel, auth) => pusher(t, channel, () => ({ auth, rewind: 1 })), { app: [OPEN, NAMED, PRIVATE, PRESENCE], issuer: [OPEN, NAMED, PRIVATE], other: [OPEN] }],
   "an event stream": [(_, channel, token) => get(sse(channel), token), { none: [OPEN, LIVE], app: [OPEN, LIVE, NAMED, PRIVATE, OF_USER], issuer: [OPEN, LIVE, NAMED, PRIVATE, OF_USER] }],
-  "an event stream that rewinds": [(_, channel, token) => get(`${sse(channel)}&rewind=1`, token), { none: [OPEN], app: [OPEN, NAMED, PRIVATE], issuer: [OPEN, NAMED, PRIVATE] }],
   "the history route": [(_, channel, token) => get(`/apps/shared/channels/${encodeURIComponent(channel)}/history`, token), { app: [OPEN, NAMED, PRIVATE, PRESENCE], issuer: [OPEN, NAMED, PRIVATE] }],
 };
 
@@ -82,32 +79,6 @@ for (const [way, [attempt, expected]] of Object.entries(WAYS)) {
     });
   }
 }
-
-test("a signature of the backend opens its channel, and no other", async (t) => {
-  const signed = (channel) => (id) => {
-    const member = channel === PRESENCE ? ['{"user_id":"42"}'] : [];
-    return { auth: `shared-key:${laravel.config.token.sign([id, channel, ...member].join(":"))}`, channel_data: member[0] };
-  };
-  assert.deepEqual(await opened((channel) => pusher(t, channel, signed(channel))), NARROW);
-  assert.deepEqual(await opened((channel) => pusher(t, channel, signed("another"))), [OPEN, LIVE]);
-});
-
-test("a cursor does not open the past of a channel without recovery", async (t) => {
-  const before = (await laravel.trigger(LIVE, "old", "1")).headers.get("dunlin-position");
-  await laravel.trigger(LIVE, "old", "2");
-  const client = new RawClient(t, `${app.path}?protocol=7`);
-  await client.established();
-  client.send("pusher:subscribe", { channel: LIVE, recover: before });
-  await client.frame("dunlin:gap");
-  const stream = await fetch(`${near.origin}${sse(LIVE)}&last_event_id=${before}`);
-  await laravel.trigger(LIVE, "new", "3");
-  await client.frame("new");
-  let text = JSON.stringify(client.frames.items.map(({ event }) => event));
-  for await (const part of stream.body) if ((text += Buffer.from(part)).includes("event: new")) break;
-  assert.doesNotMatch(text, /old/);
-  const [epoch, offset] = before.split("-");
-  assert.equal((await centrifuge(t, { connect: {} }, { subscribe: { channel: LIVE, recoverable: true, recover: true, epoch, offset: Number(offset) } })).subscribe.publications, undefined);
-});
 
 test("a token for reading a private channel does not publish in it", async (t) => {
   const client = new Client(t, { app, user: null, token: await TOKENS.issuer() });

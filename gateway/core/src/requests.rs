@@ -3,7 +3,6 @@
 use std::collections::VecDeque;
 
 use proto::codec::PAYLOAD_BYTES_MAX;
-use proto::inspection::Question;
 use proto::message::{QueryKind, Request};
 use proto::payload::PayloadLimit;
 use proto::presence::User;
@@ -23,15 +22,9 @@ pub fn batches(requests: Vec<Request>, limit: PayloadLimit) -> impl Iterator<Ite
     let mut rest = VecDeque::from(requests);
     std::iter::from_fn(move || {
         let first = rest.front()?;
-        let mut room = if is_alone(first) {
-            0
-        } else {
-            limit.share(BATCH_BYTES_MAX).saturating_sub(estimate(first))
-        };
+        let mut room = limit.share(BATCH_BYTES_MAX).saturating_sub(estimate(first));
         let fitting = rest.iter().skip(1).take_while(|request| {
-            let left = room
-                .checked_sub(estimate(request))
-                .filter(|_| !is_alone(request));
+            let left = room.checked_sub(estimate(request));
             left.inspect(|left| room = *left).is_some()
         });
         Some(match 1 + fitting.count() {
@@ -39,17 +32,6 @@ pub fn batches(requests: Vec<Request>, limit: PayloadLimit) -> impl Iterator<Ite
             count => rest.drain(..count).collect(),
         })
     })
-}
-
-/// A node of the preview release does not know this request, and rejects the whole message.
-fn is_alone(request: &Request) -> bool {
-    matches!(
-        request,
-        Request::Inspect {
-            question: Question::Latest { .. },
-            ..
-        }
-    )
 }
 
 /// Upper bound for the encoded size of a request.
@@ -117,23 +99,6 @@ mod tests {
                 body: Digest(u128::MAX),
             }),
         })
-    }
-
-    #[test]
-    fn what_earlier_nodes_reject_has_a_message_of_its_own() {
-        let ask = |question| Request::Inspect { id: 1, question };
-        let key = ChannelKey {
-            app: "a".parse().unwrap(),
-            channel: "c".parse().unwrap(),
-        };
-        let all = vec![
-            ask(Question::Nodes),
-            ask(Question::Latest { key }),
-            ask(Question::Nodes),
-            ask(Question::Nodes),
-        ];
-        let sizes = batches(all, PayloadLimit::default()).map(|batch| batch.len());
-        assert_eq!(sizes.collect::<Vec<_>>(), [1, 1, 2]);
     }
 
     proptest! {

@@ -6,7 +6,6 @@
 //! ```
 //!
 //! The usual permissions at NATS allow both directions, and keep gateways from sending orders.
-//! Processes of 0.1.0 ignore both messages, so they appear as processes that do not reply.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -32,16 +32,16 @@ export const keepToken = (token) => sessionStorage.setItem(TOKEN, token);
 export const hasToken = () => Boolean(sessionStorage.getItem(TOKEN));
 
 /**
- * `Authorization` is left to proxies. Only a process of 0.1.0 needs the token there.
+ * `Authorization` is left to proxies.
  * @param {string} path @param {RequestInit} options
  * @returns {Promise<Response>}
  */
-export async function request(path, options, header = "x-dunlin-authorization") {
+export async function request(path, options) {
   const response = await fetch(base + path, {
     ...options,
     cache: "no-store",
     redirect: "manual",
-    headers: { [header]: `Bearer ${sessionStorage.getItem(TOKEN) ?? ""}` },
+    headers: { "x-dunlin-authorization": `Bearer ${sessionStorage.getItem(TOKEN) ?? ""}` },
   });
   if (response.ok) return response;
   const { status, type } = response;
@@ -51,10 +51,7 @@ export async function request(path, options, header = "x-dunlin-authorization") 
       throw new SignedOut("the proxy in front of Dunlin refuses the request. Load this page again to sign in there");
     throw new Error(`the proxy answers with the status ${status}`);
   }
-  // Version 0.1.0 names no cause.
-  if (status === 401 && hasToken() && header !== "authorization") return request(path, options, "authorization");
-  const cause = { 401: "token", 403: "scope" }[status];
-  throw new Refused({ cause, ...body });
+  throw new Refused(body);
 }
 
 /** GET, or POST if there is a body. @param {string} path @param {object} [body] */

@@ -177,7 +177,6 @@ fn list(at: &AdminTarget) -> Result<(), Failure> {
         ]);
     }
     let mut text = table.to_string();
-    // Version 0.1.0 sends none.
     if let Some(problems) = answer["problems"].as_array().filter(|all| !all.is_empty()) {
         const COLUMNS: [&str; 4] = ["id", "source", "state", "reason"];
         let mut table = Table::new(&COLUMNS);
