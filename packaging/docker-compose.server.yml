@@ -6,7 +6,7 @@ name: dunlin-server
 
 services:
   dunlin:
-    image: ${DUNLIN_IMAGE:-dunlin:0.2.0}
+    image: ${DUNLIN_IMAGE:-dunlin:0.3.0}
     command: server
     environment:
       DUNLIN_CONFIG: /config/dunlin.toml

@@ -7,7 +7,7 @@
 name: dunlin
 
 x-dunlin: &dunlin
-  image: ${DUNLIN_IMAGE:-dunlin:0.2.0}
+  image: ${DUNLIN_IMAGE:-dunlin:0.3.0}
   read_only: true
   restart: unless-stopped
   stop_grace_period: 60s

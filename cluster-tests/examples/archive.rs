@@ -1,19 +1,21 @@
-//! Lets the release in `OLDER_BINARY` write data directories, and packs them. `scripts/archive` runs
-//! this. The nodes stop cleanly and leave checkpoints; the server is killed and leaves its log.
+//! Lets this version write data directories, and packs them. `scripts/archive` runs this. The nodes
+//! stop cleanly and leave checkpoints; the server is killed and leaves its log.
 #![expect(clippy::disallowed_methods, reason = "shell: reads the wall clock")]
 
 use std::fs;
-use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use cluster_tests::archive::{self, CONTENTS, Contents, NODES, PIN, SERVER, STORED_KEY};
+use cluster_tests::archive::{
+    self, BLOCKED_USER, CONTENTS, Contents, NODES, PIN, SERVER, STORED_KEY, VERSION,
+};
 use cluster_tests::client::get;
 use cluster_tests::cluster::Cluster;
 use cluster_tests::nats::Folder;
-use cluster_tests::process::{Dev, command_of, older_binary, run_command};
+use cluster_tests::process::{Dev, run};
 use cluster_tests::receiver::{Behaviour, Receiver};
 use cluster_tests::single::{AbsentClient, Single};
 use cluster_tests::{SETTLES, eventually_within};
+use proto::shard::SHARDS_DEFAULT;
 use proto::time::UnixTime;
 
 /// Enough that each node owns some.
@@ -21,15 +23,12 @@ const CHANNELS: usize = 30;
 
 #[tokio::main]
 async fn main() -> Result<()> {
-    let release = std::env::args().nth(1).context("expected a version")?;
-    let program = older_binary().context("OLDER_BINARY is not set")?;
+    let path = archive::path(VERSION);
+    ensure!(!path.exists(), "{} exists; delete it first", path.display());
     let (folder, receiver) = (Folder::new()?, Receiver::start(Behaviour::Closes).await?);
-    let config = (release != "preview").then(|| archive::config(&receiver.url));
-    let of_cluster = write_cluster(&program, config.as_deref(), &folder).await?;
-    let of_server = match &config {
-        Some(config) => write_server(&program, config, &folder).await?,
-        None => Vec::new(),
-    };
+    let config = archive::config(&receiver.url);
+    let of_cluster = write_cluster(&config, &folder).await?;
+    let of_server = write_server(&config, &folder).await?;
     let contents = Contents {
         written_at_s: (UnixTime::now().0 / 1_000_000).try_into()?,
         of_cluster,
@@ -37,34 +36,25 @@ async fn main() -> Result<()> {
     };
     folder.file(CONTENTS, &serde_json::to_string(&contents)?)?;
     let options = ["--create", "--numeric-owner", "--sort=name", "."];
-    archive::tar(&options, &release, &folder.path(""))?;
-    println!("Wrote {}.", archive::path(&release).display());
+    archive::tar(&options, VERSION, &folder.path(""))?;
+    println!("Wrote {}.", path.display());
     Ok(())
 }
 
-async fn write_cluster(
-    program: &Path,
-    config: Option<&str>,
-    folder: &Folder,
-) -> Result<Vec<AbsentClient>> {
+async fn write_cluster(config: &str, folder: &Folder) -> Result<Vec<AbsentClient>> {
     let mut cluster = Cluster::empty(&NODES).await?;
-    cluster.binary = program.into();
+    cluster.shards = SHARDS_DEFAULT;
     for name in NODES {
         cluster.add_node(name, &[]).await?;
     }
-    match config {
-        Some(config) => cluster.add_gateways_of(config, &["g1"]).await?,
-        None => cluster.add_gateway("g1", &[]).await?,
-    }
+    cluster.add_gateways_of(config, &["g1"]).await?;
     cluster.ready().await;
     cluster.protected().await;
     let clients = leave_channels(cluster.gateway("g1")).await?;
-    if config.is_some() {
-        let admin = &cluster.node("n1").admin;
-        succeeds(program, admin, &format!("shards pin {} {}", PIN.0, PIN.1)).await;
-        store_app_and_jobs(program, admin).await;
-        cluster.protected().await;
-    }
+    let admin = &cluster.node("n1").admin;
+    succeeds(admin, &format!("shards pin {} {}", PIN.0, PIN.1)).await;
+    store_app_block_and_jobs(admin).await;
+    cluster.protected().await;
     cluster.gateways.clear();
     for name in NODES {
         let mut node = cluster.nodes.remove(name).context("it runs")?;
@@ -75,13 +65,12 @@ async fn write_cluster(
     Ok(clients)
 }
 
-async fn write_server(program: &Path, config: &str, folder: &Folder) -> Result<Vec<AbsentClient>> {
+async fn write_server(config: &str, folder: &Folder) -> Result<Vec<AbsentClient>> {
     let mut place = Single::new()?;
     place.data = folder.path(SERVER);
-    let usual = place.command(&format!("durable = true\n{config}"))?;
-    let mut server = Dev::start_command(command_of(program, usual.as_std().get_args())).await?;
+    let mut server = place.start(&format!("durable = true\n{config}")).await?;
     let clients = leave_channels(&server).await?;
-    store_app_and_jobs(program, &server.admin).await;
+    store_app_block_and_jobs(&server.admin).await;
     // Its acknowledgement shows that the earlier records are on the disk.
     AbsentClient::from(&server.clients, "last").await?;
     server.kill().await?;
@@ -96,8 +85,12 @@ async fn leave_channels(gateway: &Dev) -> Result<Vec<AbsentClient>> {
     Ok(clients)
 }
 
-async fn store_app_and_jobs(program: &Path, admin: &str) {
-    succeeds(program, admin, &format!("apps add stored key={STORED_KEY}")).await;
+async fn store_app_block_and_jobs(admin: &str) {
+    // Only format 3 can store the last key.
+    let app = format!("apps add stored key={STORED_KEY} members_are_users=true");
+    succeeds(admin, &app).await;
+    let block = format!("revoke {BLOCKED_USER} --app app-id --block 24h");
+    succeeds(admin, &block).await;
     eventually_within(SETTLES, "each channel has two jobs", async || {
         let jobs = get(admin, "/admin/jobs").await.ok()?;
         (jobs.json()["found"] == 2 * CHANNELS).then_some(())
@@ -105,11 +98,10 @@ async fn store_app_and_jobs(program: &Path, admin: &str) {
     .await;
 }
 
-/// Repeats a command of the release, because a new leader refuses changes for some seconds.
-async fn succeeds(program: &Path, admin: &str, line: &str) {
+/// Repeats a command, because a new leader refuses changes for some seconds.
+async fn succeeds(admin: &str, line: &str) {
     eventually_within(SETTLES, line, async || {
-        let command = command_of(program, line.split(' ').chain(["--admin", admin]));
-        let ended = run_command(command, "").await.ok()?;
+        let ended = run(line.split(' ').chain(["--admin", admin])).await.ok()?;
         ended.status.success().then_some(())
     })
     .await;

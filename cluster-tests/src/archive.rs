@@ -1,11 +1,14 @@
 //! An archive of the data directories that a release has written. `scripts/archive` makes one, and
 //! `tests/storage/releases.rs` opens all of them.
 
+use std::fs;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use serde::{Deserialize, Serialize};
 
+use crate::cluster::Cluster;
+use crate::nats::Folder;
 use crate::repository;
 use crate::single::AbsentClient;
 
@@ -19,6 +22,11 @@ pub const CONTENTS: &str = "contents.json";
 pub const STORED_KEY: &str = "stored-key";
 /// A shard, and the node to which it is pinned.
 pub const PIN: (&str, &str) = ("7", "n2");
+
+/// A user of the usual app who is blocked, from format 3 on.
+pub const BLOCKED_USER: &str = "42";
+/// The version of these sources.
+pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// What must be found in the directories.
 #[derive(Debug, Serialize, Deserialize)]
@@ -47,10 +55,27 @@ pub fn tar(options: &[&str], release: &str, folder: &Path) -> Result<()> {
     Ok(())
 }
 
-/// The usual app, with an endpoint for webhooks.
+/// Unpacks the archive of a release into a new folder.
+pub fn unpack(release: &str) -> Result<Folder> {
+    let folder = Folder::new()?;
+    tar(&["--extract", "--no-same-owner"], release, &folder.path(""))
+        .with_context(|| format!("no archive of {release}; scripts/archive makes one"))?;
+    Ok(folder)
+}
+
+/// A cluster that is not started, with the nodes' directories of an unpacked archive.
+pub async fn cluster_of(unpacked: &Folder) -> Result<Cluster> {
+    let cluster = Cluster::empty(&NODES).await?;
+    for name in NODES {
+        fs::rename(unpacked.path(name), cluster.data(name))?;
+    }
+    Ok(cluster)
+}
+
+/// The usual app, with revocable tokens and an endpoint for webhooks.
 pub fn config(endpoint: &str) -> String {
     format!(
-        "[[apps]]\nid = 'app-id'\nkey = 'app-key'\nsecret = 'app-secret'\n\
+        "[[apps]]\nid = 'app-id'\nkey = 'app-key'\nsecret = 'app-secret'\nrevocable_for_s = 3600\n\
          [[apps.webhooks]]\nname = 'hooks'\nurl = '{endpoint}'\n"
     )
 }

@@ -41,23 +41,49 @@ async fn against(server: &Dev, file: &str, backend: &str, more: &[(&str, &str)])
     run_node_test(file, &places, || server.log()).await
 }
 
-/// Runs a file of tests against three nodes of a program and two gateways of this version. Only the
-/// nodes have the namespaces, unless they are too old to send them.
-async fn in_a_cluster(nodes: &Path, apps: &str, file: &str) -> Result<()> {
+/// The programs of a cluster.
+#[derive(Clone, Copy)]
+struct Programs<'a> {
+    nodes: [&'a Path; 3],
+    gateways: &'a Path,
+}
+
+/// Like [`in_a_cluster_of`], with this version.
+async fn in_a_cluster(apps: &str, file: &str) -> Result<()> {
+    let programs = Programs {
+        nodes: [binary(); 3],
+        gateways: binary(),
+    };
+    in_a_cluster_of(programs, apps, file).await
+}
+
+/// Runs a file of tests against three nodes and two gateways. If a node is of the earlier version,
+/// that version has founded the cluster. Otherwise only the nodes have the namespaces.
+async fn in_a_cluster_of(programs: Programs<'_>, apps: &str, file: &str) -> Result<()> {
     let (mut cluster, backend, folder) = (
         Cluster::empty(&NODES).await?,
         free_address()?,
         Folder::new()?,
     );
     let config = folder.file("node.toml", namespaces())?;
-    cluster.binary = nodes.to_owned();
+    let arguments = ["--config", &config.to_string_lossy()];
+    let older = programs.nodes.into_iter().find(|it| *it != binary());
+    cluster.binary = older.unwrap_or(binary()).to_owned();
     for name in NODES {
-        cluster
-            .add_node(name, &["--config", &config.to_string_lossy()])
-            .await?;
+        cluster.add_node(name, &arguments).await?;
     }
     cluster.binary = binary().to_owned();
-    let is_older = nodes != binary();
+    for (name, program) in NODES.into_iter().zip(programs.nodes) {
+        if older.is_some_and(|older| older != program) {
+            cluster.ready().await;
+            cluster.protected().await;
+            cluster.kill_node(name).await?;
+            cluster.add_node(name, &arguments).await?;
+        }
+    }
+    cluster.binary = programs.gateways.to_owned();
+    let is_older = older.is_some();
+    let flag = |is_set| String::from(if is_set { "1" } else { "" });
     let apps = apps.replace(namespaces(), if is_older { namespaces() } else { "" });
     cluster
         .add_gateways_of(&apps.replace("BACKEND", &backend), &["c1", "c2"])
@@ -78,8 +104,9 @@ async fn in_a_cluster(nodes: &Path, apps: &str, file: &str) -> Result<()> {
             }
             .into(),
         ),
-        ("HAS_OLDER_NODES", if is_older { "1" } else { "" }.into()),
-        ("SHARE", if is_soak() { "" } else { "1" }.into()),
+        ("HAS_OLDER_NODES", flag(is_older)),
+        ("IS_0_2_0", flag(programs.gateways != binary())),
+        ("SHARE", flag(!is_soak())),
     ];
     run_node_test(file, &places, || {
         gateways.map(|gateway| gateway.log()).concat()
@@ -128,12 +155,12 @@ async fn the_table_holds_in_dev() -> Result<()> {
 
 #[tokio::test]
 async fn the_table_holds_in_a_cluster() -> Result<()> {
-    in_a_cluster(binary(), APPS, "access/table.test.mjs").await
+    in_a_cluster(APPS, "access/table.test.mjs").await
 }
 
 #[tokio::test]
 async fn the_table_holds_for_revoked_tokens_and_blocked_users() -> Result<()> {
-    in_a_cluster(binary(), REVOCABLE, "access/table.test.mjs").await
+    in_a_cluster(REVOCABLE, "access/table.test.mjs").await
 }
 
 #[tokio::test]
@@ -147,10 +174,27 @@ async fn only_the_marked_cells_differ_from_those_of_the_earlier_version() -> Res
 
 #[tokio::test]
 async fn the_table_holds_with_nodes_of_the_earlier_version() -> Result<()> {
-    match older_or_skip() {
-        Some(older) => in_a_cluster(&older, APPS, "access/table.test.mjs").await,
-        None => Ok(()),
-    }
+    let Some(older) = older_or_skip() else {
+        return Ok(());
+    };
+    let programs = Programs {
+        nodes: [&older, &older, binary()],
+        gateways: binary(),
+    };
+    in_a_cluster_of(programs, APPS, "access/table.test.mjs").await
+}
+
+/// An upgrade begins with the nodes. Gateways keep their access holes until they are replaced.
+#[tokio::test]
+async fn new_nodes_change_no_cell_at_gateways_of_the_earlier_version() -> Result<()> {
+    let Some(older) = older_or_skip() else {
+        return Ok(());
+    };
+    let programs = Programs {
+        nodes: [binary(), binary(), &older],
+        gateways: &older,
+    };
+    in_a_cluster_of(programs, APPS, "access/table.test.mjs").await
 }
 
 #[tokio::test]
@@ -159,7 +203,7 @@ async fn every_way_to_disconnect_ends_a_user_in_all_protocols() -> Result<()> {
         "id = \"events\"",
         "id = \"events\"\nmembers_are_users = true",
     );
-    in_a_cluster(binary(), &apps, "access/users.test.mjs").await
+    in_a_cluster(&apps, "access/users.test.mjs").await
 }
 
 #[tokio::test]

@@ -5,7 +5,10 @@
 use std::fs;
 
 use anyhow::{Context, Result, ensure};
-use cluster_tests::archive::{self, CONTENTS, Contents, NODES, PIN, SERVER, STORED_KEY};
+use cluster_tests::archive::{
+    self, BLOCKED_USER, CONTENTS, Contents, NODES, PIN, SERVER, STORED_KEY, VERSION,
+};
+use cluster_tests::client::{EventStream, KEY, SECRET, get};
 use cluster_tests::cluster::{Cluster, with_wrong_clock};
 use cluster_tests::nats::Folder;
 use cluster_tests::process::{Dev, is_skipped_in_release};
@@ -13,8 +16,10 @@ use cluster_tests::receiver::{Behaviour, Receiver};
 use cluster_tests::repository;
 use cluster_tests::single::{AbsentClient, Single};
 use futures_util::future::try_join_all;
+use gateway::core::token::sign;
+use proto::app::Secret;
 use proto::time::UnixTime;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::upgrade::{finishes, has_format};
 use crate::configuration::stored_apps::{ADMITTED, admin, greeted};
@@ -30,8 +35,7 @@ struct Release {
 
 impl Release {
     async fn unpack(version: &str) -> Result<Self> {
-        let folder = Folder::new()?;
-        archive::tar(&["--extract", "--no-same-owner"], version, &folder.path(""))?;
+        let folder = archive::unpack(version)?;
         let contents: Contents = serde_json::from_slice(&fs::read(folder.path(CONTENTS))?)?;
         Ok(Self {
             folder,
@@ -66,15 +70,28 @@ impl Release {
         if !self.is_preview() {
             greeted(gateway, STORED_KEY, ADMITTED).await;
         }
-        Ok(())
+        self.check_block(gateway).await
     }
 
-    async fn unpack_cluster(&self) -> Result<Cluster> {
-        let cluster = Cluster::empty(&NODES).await?;
-        for name in NODES {
-            fs::rename(self.folder.path(name), cluster.data(name))?;
+    /// The blocked user is refused with a new token, and another user is admitted.
+    async fn check_block(&self, gateway: &Dev) -> Result<()> {
+        if self.format < 3 {
+            return Ok(());
         }
-        Ok(cluster)
+        let query = |user: &str| {
+            let now = UnixTime::now()
+                .secs()
+                .saturating_add_signed(self.clock_offset_s);
+            let claims = json!({ "sub": user, "iat": now, "exp": now + 600 });
+            let header = json!({ "alg": "HS256", "kid": KEY });
+            let token = sign(&Secret::new(SECRET), &header, &claims);
+            format!("channel=news&token={token}")
+        };
+        EventStream::open(gateway, &query("other"), "").await?;
+        let target = format!("/app/{KEY}/sse?{}", query(BLOCKED_USER));
+        let refused = get(&gateway.clients, &target).await?;
+        ensure!(refused.code() == "blocked_user", "{refused:?}");
+        Ok(())
     }
 
     async fn start(&self, cluster: &mut Cluster) -> Result<()> {
@@ -95,7 +112,7 @@ impl Release {
     }
 
     async fn open_cluster(&self) -> Result<()> {
-        let mut cluster = self.unpack_cluster().await?;
+        let mut cluster = archive::cluster_of(&self.folder).await?;
         for is_first in [true, false] {
             self.start(&mut cluster).await?;
             let (at, clients) = (&cluster.node("n1").admin, &self.contents.of_cluster);
@@ -135,15 +152,16 @@ impl Release {
     }
 }
 
-/// The versions in the list of `scripts/older`.
+/// The versions in the list of `scripts/older`, and this one.
 fn releases() -> Result<Vec<String>> {
     let script = fs::read_to_string(repository().join("scripts/older"))?;
     let listed = script.lines().filter_map(|line| {
         let (version, _) = line.split_once(") commit=")?;
         (version != "*").then(|| version.to_owned())
     });
-    let versions: Vec<String> = listed.collect();
-    ensure!(versions.len() >= 3, "too few releases: {versions:?}");
+    let mut versions = Vec::from_iter(listed.chain([VERSION.to_owned()]));
+    versions.dedup();
+    ensure!(versions.len() >= 4, "too few releases: {versions:?}");
     Ok(versions)
 }
 
@@ -169,12 +187,13 @@ async fn logs_of_the_nodes_of_every_release_keep_webhook_jobs() -> Result<()> {
     for version in releases()?.into_iter().filter(|name| name != "preview") {
         println!("{version}");
         let release = Release::unpack(&version).await?;
-        let mut cluster = release.unpack_cluster().await?;
+        let mut cluster = archive::cluster_of(&release.folder).await?;
         let checkpoints = NODES.map(|name| fs::remove_file(cluster.data(name).join("checkpoint")));
         assert!(checkpoints.iter().any(Result::is_ok), "{checkpoints:?}");
         release.start(&mut cluster).await?;
         let (at, clients) = (&cluster.node("n1").admin, &release.contents.of_cluster);
         release.check_first_start(at, clients).await;
+        release.check_block(cluster.gateway("g1")).await?;
     }
     Ok(())
 }

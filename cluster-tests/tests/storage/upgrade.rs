@@ -24,7 +24,8 @@ const LATEST: u8 = 3;
 pub(super) fn format_of(version: &str) -> u8 {
     match version {
         "preview" | "0.1.0" => 1,
-        _ => 2,
+        "0.2.0" => 2,
+        _ => 3,
     }
 }
 

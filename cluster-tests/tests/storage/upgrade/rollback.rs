@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
+use cluster_tests::archive::{self, SERVER};
 use cluster_tests::client::get;
 use cluster_tests::cluster::Cluster;
 use cluster_tests::process::{Dev, binary, older_or_skip};
@@ -15,6 +16,23 @@ use super::{
 };
 
 const GATEWAYS: [&str; 2] = ["g1", "g2"];
+
+/// The data directories with which the earlier version starts.
+#[derive(Clone, Copy)]
+enum Origin {
+    Empty,
+    /// Those of an archive. An installation has this format until it finishes an upgrade.
+    FormatOne,
+}
+
+impl Origin {
+    async fn format(self, older: &Path) -> Result<u8> {
+        match self {
+            Self::Empty => format_of_program(older).await,
+            Self::FormatOne => Ok(1),
+        }
+    }
+}
 
 /// The number of publications that a node has acknowledged.
 async fn acknowledged(admin: &str) -> Result<u64> {
@@ -65,11 +83,15 @@ async fn roll_out(cluster: &mut Cluster, program: &Path, arguments: &[&str]) -> 
     carries_load(&cluster.node("n1").admin).await
 }
 
-async fn cluster_goes_back_and_forth(node_arguments: &[&str]) -> Result<()> {
+async fn cluster_goes_back_and_forth(origin: Origin, node_arguments: &[&str]) -> Result<()> {
     let Some(older) = older_or_skip() else {
         return Ok(());
     };
-    let mut cluster = Cluster::empty(&NODES).await?;
+    let mut cluster = match origin {
+        Origin::Empty => Cluster::empty(&NODES).await?,
+        // This archive has no endpoints of webhooks, which the nodes would call.
+        Origin::FormatOne => archive::cluster_of(&archive::unpack("preview")?).await?,
+    };
     cluster.binary = older.clone();
     for name in NODES {
         cluster.add_node(name, node_arguments).await?;
@@ -85,7 +107,7 @@ async fn cluster_goes_back_and_forth(node_arguments: &[&str]) -> Result<()> {
     for program in [binary(), &older, binary()] {
         roll_out(&mut cluster, program, node_arguments).await?;
     }
-    all_have_format(&cluster, format_of_program(&older).await?).await;
+    all_have_format(&cluster, origin.format(&older).await?).await;
     finishes(&cluster.node("n1").admin).await;
     all_have_format(&cluster, LATEST).await;
     // The nodes start from directories that have data of both versions.
@@ -95,19 +117,32 @@ async fn cluster_goes_back_and_forth(node_arguments: &[&str]) -> Result<()> {
 
 #[tokio::test]
 async fn a_cluster_loses_nothing() -> Result<()> {
-    cluster_goes_back_and_forth(&[]).await
+    cluster_goes_back_and_forth(Origin::Empty, &[]).await
 }
 
 #[tokio::test]
 async fn a_durable_cluster_loses_nothing() -> Result<()> {
-    cluster_goes_back_and_forth(&["--durable"]).await
+    cluster_goes_back_and_forth(Origin::Empty, &["--durable"]).await
 }
 
-async fn server_goes_back_and_forth(config: &str) -> Result<()> {
+#[tokio::test]
+async fn a_cluster_in_format_1_loses_nothing() -> Result<()> {
+    cluster_goes_back_and_forth(Origin::FormatOne, &[]).await
+}
+
+#[tokio::test]
+async fn a_durable_cluster_in_format_1_loses_nothing() -> Result<()> {
+    cluster_goes_back_and_forth(Origin::FormatOne, &["--durable"]).await
+}
+
+async fn server_goes_back_and_forth(origin: Origin, config: &str) -> Result<()> {
     let Some(older) = older_or_skip() else {
         return Ok(());
     };
     let place = Single::new()?;
+    if matches!(origin, Origin::FormatOne) {
+        std::fs::rename(archive::unpack("0.1.0")?.path(SERVER), &place.data)?;
+    }
     let start = async |program: &Path| -> Result<Dev> {
         Dev::start_command(with_binary(program, &place.command(config)?)).await
     };
@@ -121,7 +156,7 @@ async fn server_goes_back_and_forth(config: &str) -> Result<()> {
     for program in [binary(), &older, binary()] {
         server = restart(server, program).await?;
     }
-    has_format(&server.admin, format_of_program(&older).await?).await;
+    has_format(&server.admin, origin.format(&older).await?).await;
     carries_load(&server.admin).await?;
     finishes(&server.admin).await;
     server = restart(server, binary()).await?;
@@ -132,10 +167,20 @@ async fn server_goes_back_and_forth(config: &str) -> Result<()> {
 
 #[tokio::test]
 async fn a_server_loses_nothing() -> Result<()> {
-    server_goes_back_and_forth("").await
+    server_goes_back_and_forth(Origin::Empty, "").await
 }
 
 #[tokio::test]
 async fn a_durable_server_loses_nothing() -> Result<()> {
-    server_goes_back_and_forth(DURABLE).await
+    server_goes_back_and_forth(Origin::Empty, DURABLE).await
+}
+
+#[tokio::test]
+async fn a_server_in_format_1_loses_nothing() -> Result<()> {
+    server_goes_back_and_forth(Origin::FormatOne, "").await
+}
+
+#[tokio::test]
+async fn a_durable_server_in_format_1_loses_nothing() -> Result<()> {
+    server_goes_back_and_forth(Origin::FormatOne, DURABLE).await
 }
