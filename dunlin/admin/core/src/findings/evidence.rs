@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use proto::probe::{Evidence, RECENT};
 
 use super::Answer;
-use crate::board::Board;
 use crate::seen::{ClusterView, Members};
 use crate::words::list;
 
@@ -32,7 +31,7 @@ pub(super) fn missing_evidence(seen: &ClusterView<'_>, members: &Members) -> Opt
         )));
     }
     // A gateway of 0.1.0 has a share of the nodes, and does not probe it.
-    let nodes = unprobed_owners(&reports, members, seen.board);
+    let nodes = unprobed_owners(&reports, members);
     (!has_older && !nodes.is_empty()).then(|| {
         Answer::unknown(format!(
             "No probe has come back from {} {within}. If this lasts, check that a gateway serves.",
@@ -41,23 +40,17 @@ pub(super) fn missing_evidence(seen: &ClusterView<'_>, members: &Members) -> Opt
     })
 }
 
-/// The owners that no gateway has reached, except those that have only just got their shards, and
-/// report over the bus.
-fn unprobed_owners<'m>(
-    reports: &[(&str, &Evidence)],
-    members: &'m Members,
-    board: &Board,
-) -> Vec<&'m str> {
+/// The owners that no gateway has reached, except those that have only just got their shards.
+fn unprobed_owners<'m>(reports: &[(&str, &Evidence)], members: &'m Members) -> Vec<&'m str> {
     let all = reports.iter().map(|(_, evidence)| evidence);
     let working = all.filter(|evidence| !evidence.reached.is_empty());
     let settled = working.clone().map(|evidence| evidence.map_version).max();
     let reached: BTreeSet<_> = working.flat_map(|evidence| &evidence.reached).collect();
     let rows = members.map.rows.iter().map(|(_, row)| row);
-    let is_heard = |node| (board.nodes.get(node)).is_some_and(|heard| heard.fresh().is_some());
     let owners: BTreeSet<_> = rows
-        .filter_map(|row| Some((row.fence.0, &members.map.owner(row)?.id)))
-        .filter(|(fence, node)| settled.is_none_or(|version| *fence <= version) || !is_heard(*node))
-        .map(|(_, node)| node)
+        .filter(|row| settled.is_none_or(|version| row.fence.0 <= version))
+        .filter_map(|row| members.map.owner(row))
+        .map(|owner| &owner.id)
         .collect();
     owners
         .into_iter()
@@ -115,8 +108,6 @@ mod tests {
             row.fence = Fence(if row.owner == 2 { 2 } else { 1 });
         }
         assert_eq!(said(&world), None);
-        world.board.nodes.retain(|node, _| node.as_str() != "n3");
-        assert!(said(&world).unwrap().contains("from n3"));
     }
 
     #[test]
