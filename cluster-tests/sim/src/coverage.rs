@@ -189,8 +189,6 @@ pub enum Case {
     ExcusedCleared,
     /// A client has a gap, because a branch has expired.
     ExcusedExpiredBranch,
-    /// A cleared message has returned, because a log has lost its end.
-    ExcusedLostClearing,
     /// A revoked token was accepted, because its shard had lost its state.
     ExcusedLostStanding,
     /// A present user has left, because the nodes did not hear that user's gateways.

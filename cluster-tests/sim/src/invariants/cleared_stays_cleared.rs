@@ -1,6 +1,7 @@
 //! Cleared messages do not return, from any owner or disk. No page has them that is requested after
 //! the backend's answer. No subscription gets them that begins after its gateway has delivered the
-//! clearing entry, or 30 s after the answer. A log that loses its end may lose the clearing too.
+//! clearing entry, or 30 s after the answer. A log that loses its end may lose the clearing too, but
+//! its messages then have another epoch.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -9,8 +10,7 @@ use proto::position::Position;
 
 use super::subscriptions::Subscriptions;
 use super::{Verdict, broken};
-use crate::coverage::Case;
-use crate::trace::{Channel, Fact, HistoryFact, Trace};
+use crate::trace::{Fact, HistoryFact, Trace};
 
 /// How long a gateway without the entry may serve cleared messages.
 const WINDOW: Duration = Duration::from_secs(30);
@@ -19,18 +19,13 @@ const WINDOW: Duration = Duration::from_secs(30);
 struct Clearing {
     through: Position,
     entry: usize,
-    /// Whether its shard has lost acknowledged entries since.
-    may_be_lost: bool,
-    channel: Channel,
     /// `None`: the backend.
     gateway: Option<u8>,
 }
 
 impl Clearing {
-    fn covers(&self, message: Position, trace: &Trace) -> bool {
-        message.epoch == self.through.epoch
-            && message.offset <= self.through.offset
-            && !(self.may_be_lost && trace.count(Case::ExcusedLostClearing))
+    fn covers(&self, message: Position) -> bool {
+        message.epoch == self.through.epoch && message.offset <= self.through.offset
     }
 }
 
@@ -42,9 +37,7 @@ pub fn check(trace: &Trace) -> Verdict {
     for (entry, fact) in trace.facts() {
         subscriptions.see(trace.entries[entry].at, fact);
         let is_late = |connection, channel, message| {
-            let mut covering = clearings
-                .iter()
-                .filter(|clearing| clearing.covers(message, trace));
+            let mut covering = clearings.iter().filter(|clearing| clearing.covers(message));
             covering.any(|clearing| {
                 let at = trace.entries[clearing.entry].at;
                 let beginning = subscriptions.beginning(connection, channel);
@@ -58,28 +51,19 @@ pub fn check(trace: &Trace) -> Verdict {
             Fact::Published {
                 order, position, ..
             } => drop(positions.insert(order, position)),
-            Fact::History(channel, HistoryFact::ClearAnswered(through)) => {
+            Fact::History(_, HistoryFact::ClearAnswered(through)) => {
                 clearings.push(Clearing {
                     through,
                     entry,
-                    may_be_lost: false,
-                    channel,
                     gateway: None,
                 });
             }
-            Fact::History(channel, HistoryFact::ClearDelivered(gateway, through)) => {
+            Fact::History(_, HistoryFact::ClearDelivered(gateway, through)) => {
                 clearings.push(Clearing {
                     through,
                     entry,
-                    may_be_lost: false,
-                    channel,
                     gateway: Some(gateway),
                 });
-            }
-            Fact::StartedEmpty { shard, .. } => {
-                for clearing in &mut clearings {
-                    clearing.may_be_lost |= trace.shards[usize::from(clearing.channel)] == shard;
-                }
             }
             Fact::History(_, HistoryFact::Message(position, _)) => {
                 oldest_of_page = oldest_of_page.or(Some(position));
@@ -89,7 +73,7 @@ pub fn check(trace: &Trace) -> Verdict {
                     .iter()
                     .filter(|clearing| clearing.entry < page.requested_at);
                 if let Some(oldest) = oldest_of_page.take()
-                    && earlier.any(|clearing| clearing.covers(oldest, trace))
+                    && earlier.any(|clearing| clearing.covers(oldest))
                 {
                     return broken(entry, format!("the page has {oldest}, which was cleared"));
                 }
