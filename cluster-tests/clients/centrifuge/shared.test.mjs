@@ -72,6 +72,19 @@ test("a presence- channel has the members and the client events of both protocol
   assert.equal((await removed).id, phone.user);
 });
 
+test("a member that returns later than the history of a presence- channel reaches stays connected", async (t) => {
+  const [channel, client] = [unique("presence-"), new Client(t, { app })];
+  const room = await client.subscribe(channel, { joinLeave: true, token: await sign({ sub: client.user, channel }, app) });
+  await client.away(async () => {
+    await publish(channel, [1], {}, { app });
+    await api("history_remove", { channel }, { app, at: near });
+  });
+  const again = await room.nth("subscribed", 2);
+  assert.deepEqual([again.wasRecovering, again.recovered, client.all("connected").length], [true, false, 2]);
+  await publish(channel, [2], {}, { app });
+  assert.deepEqual(await room.upTo(2), [2]);
+});
+
 test("webhooks report the channel, its members and their publications", async (t) => {
   const [channel, requests] = [unique("open.hooked"), await backend(t, () => ({}))];
   const client = new Client(t, { app });

@@ -80,8 +80,7 @@ struct Subscriber {
     back: u32,
     /// Whether it receives the position of each publication.
     positions: bool,
-    /// Whether it only receives whether a user is online.
-    watches: bool,
+    role: Role,
     view: View,
 }
 
@@ -159,6 +158,18 @@ pub enum Subscribed {
     Entering,
 }
 
+/// What a subscriber has of the members of its channel.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Role {
+    /// It needs no list. If it is a member, as with Centrifuge, it asks for the others itself.
+    #[default]
+    Subscriber,
+    /// Its subscription begins with the list, which joins and leaves keep up to date.
+    Member,
+    /// It only receives whether a user is online.
+    Watcher,
+}
+
 /// How a connection subscribes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct SubscribeOptions {
@@ -169,8 +180,8 @@ pub struct SubscribeOptions {
     /// Whether it waits for its membership, for the list of members or for a page, before it
     /// receives anything.
     pub enters: bool,
-    /// Whether it only receives whether a user is online.
-    pub watches: bool,
+    /// What it has of the members.
+    pub role: Role,
     /// How it receives broadcasts.
     pub view: View,
 }
@@ -182,8 +193,8 @@ pub struct Recipient {
     pub connection: ConnectionIndex,
     /// Whether it receives the position of each publication.
     pub positions: bool,
-    /// Whether it only receives whether a user is online.
-    pub watches: bool,
+    /// What it has of the members.
+    pub role: Role,
     /// How it receives broadcasts.
     pub view: View,
 }
@@ -204,7 +215,7 @@ impl Subscriber {
         Recipient {
             connection: self.connection,
             positions: self.positions,
-            watches: self.watches,
+            role: self.role,
             view: self.view,
         }
     }
@@ -247,7 +258,7 @@ impl Hub {
             connection,
             back: self.connections[at].len() as u32,
             positions: wish.positions,
-            watches: wish.watches,
+            role: wish.role,
             view: wish.view,
         };
         let channel = &mut self.channels[index.0 as usize];
@@ -447,7 +458,7 @@ impl Hub {
                 List::Subscribers => &channel.subscribers[at],
                 List::Resuming => &channel.resuming[at].subscriber,
             };
-            (&channel.key, subscriber.watches)
+            (&channel.key, subscriber.role == Role::Watcher)
         })
     }
 

@@ -14,7 +14,7 @@ use proto::position::{Offset, Position};
 use proto::publication::Body;
 use proto::time::Timestamp;
 
-use super::{ChannelIndex, ConnectionIndex, Hub, List, NOWHERE, Subscription};
+use super::{ChannelIndex, ConnectionIndex, Hub, List, NOWHERE, Role, Subscription};
 use crate::broadcast::{Broadcast, Content};
 use crate::fanout::Fanout;
 
@@ -135,7 +135,7 @@ impl Hub {
             let from = Some(link.from).filter(|from| *from != NOWHERE);
             let age = (self.latest_tenth as u32).wrapping_sub(link.since);
             let last_at = Some(channel.last_at.millis()).filter(|at| *at > 0);
-            (!subscriber.watches).then(|| console::Subscription {
+            (subscriber.role != Role::Watcher).then(|| console::Subscription {
                 name: channel.key.channel.clone().into(),
                 state: from.map_or(State::Pending, |_| state),
                 can_resume: subscriber.positions,

@@ -21,7 +21,7 @@ use super::{Count, Effect, Rewinder};
 use crate::broadcast::{Broadcast, View};
 use crate::edge;
 use crate::fanout::{Fanout, Slice};
-use crate::hub::{Hub, SubscribeOptions, Subscribed, Unfollowed};
+use crate::hub::{Hub, Role, SubscribeOptions, Subscribed, Unfollowed};
 use crate::protocol::{Acknowledgement, Notice, Recover, Subscription};
 use crate::retained::Retained;
 use crate::step::FollowId;
@@ -136,7 +136,7 @@ impl Channels {
             cursor: subscription.cursor(),
             positions: recover != Recover::No,
             enters: member.is_some() || matches!(past, Past::Awaited(..)),
-            watches: false,
+            role: member.map_or(Role::Subscriber, |_| Role::Member),
             view: View {
                 encoding,
                 is_filtered,

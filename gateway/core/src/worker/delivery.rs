@@ -18,7 +18,7 @@ use super::watching::Watchlists;
 use super::{Count, Counts};
 use crate::broadcast::Broadcast;
 use crate::fanout::Slice;
-use crate::hub::Recipient;
+use crate::hub::{Recipient, Role};
 use crate::outbox::Outbox;
 use crate::output::{Sent, Write};
 use crate::protocol::{Encoded, Notice, Progress};
@@ -111,7 +111,7 @@ impl<S: io::Write> Delivery<'_, S> {
             counts.closing += 1;
             return;
         }
-        if recipient.watches {
+        if recipient.role == Role::Watcher {
             return broadcasts
                 .iter()
                 .for_each(|broadcast| self.forward(recipient, broadcast));
@@ -251,7 +251,7 @@ impl<S: io::Write> Delivery<'_, S> {
         if self.clients.connection(index).is_none() {
             return;
         }
-        if recipient.watches {
+        if recipient.role == Role::Watcher {
             self.watchlists
                 .deliver(self.clients, &self.channels.hub, recipient, broadcast);
         } else if view.is_filtered {

@@ -12,7 +12,7 @@ use super::Counts;
 use super::delivery::{Cause, Delivery};
 use crate::broadcast::{Broadcast, Content};
 use crate::fanout::Slice;
-use crate::hub::Recipient;
+use crate::hub::{Recipient, Role};
 use crate::workers::ConnectionIndex;
 
 impl<S: io::Write> Delivery<'_, S> {
@@ -54,7 +54,7 @@ impl<S: io::Write> Delivery<'_, S> {
                 .restart(now, index, &last.key, last.position());
         }
         self.send(recipient, &broadcasts[included..], cause, counts);
-        if self.is_traced(index) && !recipient.watches {
+        if self.is_traced(index) && recipient.role != Role::Watcher {
             self.trace(index, broadcasts, included > 0 || counts.delivered > before);
         }
     }

@@ -21,7 +21,7 @@ use super::resuming::Replay;
 use super::rewinding;
 use crate::broadcast::Broadcast;
 use crate::edge;
-use crate::hub::{Hub, NewMember, ResumedSubscriber, Subscribed};
+use crate::hub::{Hub, NewMember, ResumedSubscriber, Role, Subscribed};
 use crate::protocol::{Acknowledgement, Notice, Recover, Subscription};
 use crate::retained::Retained;
 use crate::step::Place;
@@ -267,7 +267,7 @@ impl Welcome {
         if !is_live && !fanout.is_busy(channel) {
             delivery.channels.ask_to_resume(key.clone());
         }
-        if recipient.watches {
+        if recipient.role == Role::Watcher {
             let user = key.channel.user().unwrap_or_default();
             let Delivery {
                 clients,

@@ -17,7 +17,7 @@ use super::{Count, Counts, Transport, rewinding};
 use crate::branches;
 use crate::broadcast::Broadcast;
 use crate::history::Rewound;
-use crate::hub::{Recipient, ResumeBatch, ResumeOutcome, ResumedSubscriber};
+use crate::hub::{Recipient, ResumeBatch, ResumeOutcome, ResumedSubscriber, Role};
 use crate::step::Resumption;
 use crate::workers::ConnectionIndex;
 
@@ -86,13 +86,15 @@ impl<S: io::Write> Delivery<'_, S> {
                 };
                 self.replay(&replay, &back, Cause::Missed);
             }
-            // These members have missed changes of the list, and need a new one. After any other
-            // gap the edge sends all members the difference.
-            ResumeOutcome::Gap(Gap {
-                reason: GapReason::Expired,
-                ..
-            }) if self.channels.rules(key).presence == Some(Presence::List) => {
-                for member in back {
+            ResumeOutcome::Gap(gap) => {
+                // Members with a list have missed its changes, and need a new one. After any other
+                // gap the edge sends them the difference.
+                let is_list_outdated = gap.reason == GapReason::Expired
+                    && self.channels.rules(key).presence == Some(Presence::List);
+                let (outdated, others): (Vec<_>, Vec<_>) = back
+                    .into_iter()
+                    .partition(|one| is_list_outdated && one.recipient.role == Role::Member);
+                for member in outdated {
                     let message = "reading too slowly: the list of members is out of date";
                     self.clients.cut_off(
                         &self.channels.hub,
@@ -100,8 +102,8 @@ impl<S: io::Write> Delivery<'_, S> {
                         message.into(),
                     );
                 }
+                self.announce_gap(key, &others, gap);
             }
-            ResumeOutcome::Gap(gap) => self.announce_gap(key, &back, gap),
         }
     }
 

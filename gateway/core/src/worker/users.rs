@@ -14,7 +14,7 @@ use super::clients::Clients;
 use super::delivery::Delivery;
 use crate::access::Authorization;
 use crate::broadcast::Broadcast;
-use crate::hub::{ConnectionIndex, Recipient};
+use crate::hub::{ConnectionIndex, Recipient, Role};
 use crate::protocol::{Close, CloseReason, Encoding, Recover, Subscription};
 
 /// Lets the backend reach a connection as this user. The session gets an acknowledgement.
@@ -97,7 +97,10 @@ impl<S: io::Write> Delivery<'_, S> {
             && let Some(channel) = self.channels.hub.index(&broadcast.key)
         {
             let waiting = self.channels.hub.told_and_waiting(channel);
-            for recipient in waiting.into_iter().filter(|recipient| !recipient.watches) {
+            for recipient in waiting
+                .into_iter()
+                .filter(|recipient| recipient.role != Role::Watcher)
+            {
                 self.end_user(recipient, broadcast, reason);
             }
         }

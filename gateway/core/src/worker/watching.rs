@@ -9,7 +9,7 @@ use super::channels::Channels;
 use super::clients::{Clients, Watchlist};
 use super::presence::Presence;
 use crate::broadcast::{Broadcast, View};
-use crate::hub::{Hub, Recipient, SubscribeOptions, Subscribed};
+use crate::hub::{Hub, Recipient, Role, SubscribeOptions, Subscribed};
 use crate::protocol::Notice;
 use crate::step::Place;
 use crate::watchlist::Watching;
@@ -50,7 +50,7 @@ impl Watchlists {
         };
         let wish = SubscribeOptions {
             enters: true,
-            watches: true,
+            role: Role::Watcher,
             view,
             ..SubscribeOptions::default()
         };

@@ -43,13 +43,19 @@ fn join(bench: &mut Bench, client: ConnectionIndex, recover: Recover, id: &str) 
 
 /// A worker with one member, and the socket of the member.
 pub(super) fn with_member(slow: Slow) -> (Bench, ConnectionIndex, Socket) {
-    let mut bench = Bench::with_presence(slow, Presence::Count);
+    with_member_of(slow, Presence::Count)
+}
+
+fn with_member_of(slow: Slow, presence: Presence) -> (Bench, ConnectionIndex, Socket) {
+    let mut bench = Bench::with_presence(slow, presence);
     let (client, socket) = bench.connect();
     join(&mut bench, client, Recover::OptIn, "me");
     let Some(edge::Input::Follow { worker, follow, .. }) = bench.worker.next_for_edge() else {
         panic!("the edge follows the channel");
     };
-    let Some(edge::Input::Attend { place, member, .. }) = bench.worker.next_for_edge() else {
+    let Some(edge::Input::Attend { place, member, .. } | edge::Input::Enter { place, member, .. }) =
+        bench.worker.next_for_edge()
+    else {
         panic!("the edge receives the member");
     };
     let attached = Step::Attached {
@@ -153,33 +159,38 @@ fn a_member_that_has_missed_changes_of_a_list_does_not_receive_them() {
     assert!(!written.contains("member_added"), "{written}");
 }
 
-/// Members with a list are disconnected, because their list is out of date.
 #[test]
-fn a_member_stays_connected_after_a_gap() {
-    let (mut bench, client, socket) = with_member(Slow::Gap);
-    socket.take(0);
-    for offset in 1..=5 {
-        bench.publish_to(room(), offset, "x".repeat(500));
+fn after_a_gap_only_a_member_with_a_list_is_disconnected() {
+    for presence in [Presence::Count, Presence::List] {
+        let (mut bench, client, socket) = with_member_of(Slow::Gap, presence);
+        socket.take(0);
+        for offset in 1..=5 {
+            bench.publish_to(room(), offset, "x".repeat(500));
+        }
+        socket.take(usize::MAX);
+        bench.worker.writable(client, &mut bench.effects);
+        let Some(edge::Input::Resume { cursor, .. }) = bench.worker.next_for_edge() else {
+            panic!("the edge is asked for what the member missed");
+        };
+        let gap = Gap {
+            reason: GapReason::Expired,
+            earliest: Offset(5),
+            latest: at(5),
+        };
+        let resumed = Step::Resumed {
+            worker: WorkerId(0),
+            cursor,
+            resumption: Resumption::Gap(gap),
+        };
+        bench.step_of(room(), resumed);
+        bench.run();
+        let has_list = presence == Presence::List;
+        assert_eq!(socket.take(usize::MAX).contains("dunlin:gap"), !has_list);
+        assert_eq!(
+            bench.effects.contains(&Effect::Count(Count::CutOff)),
+            has_list
+        );
     }
-    socket.take(usize::MAX);
-    bench.worker.writable(client, &mut bench.effects);
-    let Some(edge::Input::Resume { cursor, .. }) = bench.worker.next_for_edge() else {
-        panic!("the edge is asked for what the member missed");
-    };
-    let gap = Gap {
-        reason: GapReason::Expired,
-        earliest: Offset(5),
-        latest: at(5),
-    };
-    let resumed = Step::Resumed {
-        worker: WorkerId(0),
-        cursor,
-        resumption: Resumption::Gap(gap),
-    };
-    bench.step_of(room(), resumed);
-    bench.run();
-    assert!(socket.take(usize::MAX).contains("dunlin:gap"));
-    assert!(!bench.effects.contains(&Effect::Count(Count::CutOff)));
 }
 
 /// The change reaches the member at once, and also waits for a sweep.
