@@ -10,7 +10,7 @@ use admin_core::api::console::{Clients, Errors, Explanation, Trace, Unanswered};
 use admin_core::api::subscribers::{ChannelPart, Subscribers};
 use admin_core::console::search::{Located, Wanted};
 use admin_core::console::verdict::Case;
-use admin_core::console::{Cursor, Inquiry, Survey};
+use admin_core::console::{Cursor, Inquiry, Survey, prefixed_names};
 use admin_core::errand::{Errand, MissingPeer, Peer, PeerRole, not_understood};
 use apps_core::edit::Refusal;
 use axum::extract::{RawQuery, State};
@@ -259,7 +259,11 @@ async fn explain(call: Call) -> Result<Explanation, Refusal> {
         _ => return Err((400, "within_s needs at, and no position".into())),
     };
     // In this order, each step also covers what has happened during the one before.
-    let located = match locate(admin, &key, wanted).await {
+    let (located, elsewhere) = tokio::join!(
+        locate(admin, &key, wanted),
+        locate_elsewhere(admin, &key, wanted)
+    );
+    let located = match located {
         Err((500.. | 409, why)) => Located::Unreadable(why),
         located => at.into_iter().fold(located?, Located::published_at),
     };
@@ -272,6 +276,7 @@ async fn explain(call: Call) -> Result<Explanation, Refusal> {
         key,
         wanted,
         located,
+        elsewhere,
         survey,
         journal,
         has_one_clock: matches!(admin.role, Role::Dev | Role::Server),
@@ -285,6 +290,24 @@ async fn locate(admin: &Admin, key: &ChannelKey, wanted: Wanted) -> Result<Locat
     let errand = Errand::Inquiry(Inquiry::Locate(key.clone(), wanted));
     serde_json::from_value(errands::ask(admin, &gateway, errand).await?)
         .map_err(|_| not_understood())
+}
+
+/// Searches the channels to which a backend publishes if it has the wrong prefix. They only add advice,
+/// so one that cannot be read is left out.
+async fn locate_elsewhere(
+    admin: &Admin,
+    key: &ChannelKey,
+    wanted: Wanted,
+) -> Vec<(ChannelName, Located)> {
+    if matches!(wanted, Wanted::Position(..)) || key.app == mastodon::app() {
+        return Vec::new();
+    }
+    let searches = prefixed_names(key).into_iter().map(|other| async move {
+        let located = locate(admin, &other, wanted).await.ok()?;
+        Some((other.channel, located))
+    });
+    let found = futures_util::future::join_all(searches).await;
+    found.into_iter().flatten().collect()
 }
 
 impl Call {

@@ -125,7 +125,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// Maximum time for pending requests at shutdown.
 const SHUTDOWN_PATIENCE: Duration = Duration::from_secs(1);
 
-const NOT_A_NODE: &str = "this process is not a node of a cluster; use the admin address of a node";
+const NOT_A_NODE: &str = "this process is not a node of a cluster; use the admin address of a node, as with --admin 127.0.0.1:9611";
 
 /// The kind of process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

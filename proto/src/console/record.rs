@@ -163,10 +163,10 @@ impl Record {
         })
     }
 
-    /// The refused tokens of connections to an app that have no user, the newest first.
-    pub fn refused_tokens(&self, app: &AppId) -> Vec<&Event> {
-        let reasons =
-            [ErrorCode::BadToken, ErrorCode::ExpiredToken].map(|code| Some(code.as_str()));
+    /// The refused tokens and origins of connections to an app that have no user, the newest first.
+    pub fn refused_access(&self, app: &AppId) -> Vec<&Event> {
+        use ErrorCode::{BadToken, ExpiredToken, ForbiddenOrigin};
+        let reasons = [BadToken, ExpiredToken, ForbiddenOrigin].map(|code| Some(code.as_str()));
         self.newest(|event| {
             matches!(
                 event.operation,

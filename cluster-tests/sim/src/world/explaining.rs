@@ -215,6 +215,7 @@ impl World {
             key: key.clone(),
             wanted,
             located: located.unwrap_or_else(|| Located::Unreadable(String::new())),
+            elsewhere: Vec::new(),
             survey,
             journal: self.records.journal.entries().iter().map(dated).collect(),
             has_one_clock: false,

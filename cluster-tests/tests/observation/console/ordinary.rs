@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use cluster_tests::client::{KEY, Pusher, SECRET, get, post_event, publish};
+use cluster_tests::client::{KEY, Pusher, SECRET, get, post_event, publish, request};
 use cluster_tests::lasts;
 use cluster_tests::nats::Folder;
 use cluster_tests::process::Dev;
@@ -301,4 +301,39 @@ async fn a_similar_name_is_offered() -> Result<()> {
         assert_eq!(answer.await?["similar"][0], similar, "{channel}");
     }
     Ok(())
+}
+
+#[tokio::test]
+async fn a_publish_without_the_prefix_is_found_from_the_right_name() -> Result<()> {
+    let (server, operator) = start_server().await?;
+    let mut client = sign_in(&server, "42").await?;
+    subscribe_signed(&mut client, "private-orders").await?;
+    let words = "was published to orders";
+    publish(&server, "orders", "e", "x").await?;
+    operator.explains(ORDERS, "never_published", words).await?;
+    publish(&server, "private-orders", "e", "x").await?;
+    client.frame().await?;
+    let answer = operator.explanation(ORDERS, "written", "Written").await?;
+    assert!(!answer.to_string().contains(words), "{answer}");
+    publish(&server, "orders", "e", "x").await?;
+    operator.explains(ORDERS, "written", words).await
+}
+
+#[tokio::test]
+async fn a_refused_origin_is_named_for_a_user_who_is_away() -> Result<()> {
+    let apps = format!(
+        "[[apps]]\nid = 'app-id'\nkey = '{KEY}'\nsecret = '{SECRET}'\nallowed_origins = ['https://example.com']"
+    );
+    let server = Dev::start_configured(&apps, &[]).await?;
+    let (target, origin) = (
+        format!("/app/{KEY}/sse?channel=a"),
+        "origin: https://example.org\r\n",
+    );
+    let refused = request(&server.clients, "GET", &target, origin, "").await?;
+    assert_eq!(refused.status, 403);
+    publish(&server, "private-orders", "e", "x").await?;
+    let operator = Operator::at(&server.admin);
+    operator
+        .explains(ORDERS, "not_connected", "forbidden_origin")
+        .await
 }

@@ -16,8 +16,8 @@ use crate::revoking::Restrictions;
 pub const UNIDENTIFIED_MAX: usize = 32;
 /// Most events of a channel that belong to no user.
 const ANONYMOUS_MAX: usize = 16;
-/// Refused tokens among these events. They concern no particular channel.
-const TOKENS_MAX: usize = 3;
+/// Refused tokens and origins among these events. They concern no particular channel.
+const ACCESS_MAX: usize = 3;
 /// Most refused publishes to the channel, and most whose channel is not known.
 const PUBLISHES_MAX: usize = 8;
 const SIMILAR_MAX: usize = 3;
@@ -93,11 +93,11 @@ impl Evidence {
         let named = Vec::from_iter(self.unidentified.extract_if(.., is_own));
         self.connections.extend(named);
         let is_foreign = |event: &&Event| event.connection.is_none_or(|id| !own_ids.contains(&id));
-        let tokens = record.refused_tokens(&key.app).into_iter().take(TOKENS_MAX);
+        let access = record.refused_access(&key.app).into_iter().take(ACCESS_MAX);
         let anonymous = record
             .anonymous(key)
             .into_iter()
-            .chain(tokens)
+            .chain(access)
             .filter(is_foreign);
         self.anonymous = anonymous.take(ANONYMOUS_MAX).cloned().collect();
         let (named, unnamed): (Vec<_>, Vec<_>) =

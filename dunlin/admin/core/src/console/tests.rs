@@ -86,6 +86,7 @@ fn case(open: Option<Vec<Subscription>>, events: Vec<Event>) -> Case {
             event: Some("e".into()),
             ..Target::default()
         }),
+        elsewhere: Vec::new(),
         survey,
         journal: Vec::new(),
         has_one_clock: false,
@@ -281,6 +282,64 @@ fn a_client_that_could_not_resume_is_not_advised_to() {
         blocked_until: Some(AT / 1_000 + 60),
     });
     assert!(banned.explain().next.contains("--unblock"));
+}
+
+#[test]
+fn a_message_under_another_prefix_is_named_if_it_fits_better() {
+    let around = |at| Wanted::Nearest { at, within: 60_000 };
+    for (wanted, at, is_named) in [
+        (Wanted::Latest, AT + 1, true),
+        (Wanted::Latest, AT - 1, false),
+        (around(AT - 50), AT - 40, true),
+        (around(AT - 50), AT + 40, false),
+    ] {
+        let other = Located::Possible(Target {
+            at: Some(at),
+            event: Some("e".into()),
+            ..Target::default()
+        });
+        let answer = Case {
+            wanted,
+            elsewhere: vec![("private-news".parse().unwrap(), other)],
+            ..case(Some(span(4, 5, 5)), vec![])
+        }
+        .explain();
+        assert_eq!(answer.verdict, Written);
+        assert_eq!(answer.next.contains("private-news"), is_named, "{answer:?}");
+        assert_eq!(answer.notes.concat().contains("private-news"), is_named);
+    }
+}
+
+#[test]
+fn a_write_names_a_connection_that_has_left_and_not_returned() {
+    // The open connection has begun 100 ms before the message.
+    for (closed_at, is_named) in [(AT - 50, true), (AT - 150, false)] {
+        let close = Event {
+            connection: "1.3".parse().ok(),
+            opened_at: Some(AT - 900),
+            ..event(Kind::Close, "client_closed", closed_at, span(0, 4, 4))
+        };
+        let answer = case(Some(span(4, 5, 5)), vec![close]).explain();
+        assert_eq!(answer.verdict, Written);
+        assert_eq!(answer.notes.concat().contains("Connection 1.3"), is_named);
+    }
+}
+
+#[test]
+fn a_similar_name_is_offered_although_a_crash_may_have_lost_the_message() {
+    let mut case = Case {
+        located: Located::Absent {
+            head: at(0),
+            may_be_earlier: true,
+        },
+        has_crashed: true,
+        ..case(Some(vec![]), vec![])
+    };
+    let evidence = &mut case.survey.replies[0].1;
+    (evidence.started_at, evidence.similar) = (AT, vec!["private-news".into()]);
+    let answer = case.explain();
+    assert_eq!(answer.verdict, Unknown);
+    assert!(answer.next.starts_with("Did you mean private-news?"));
 }
 
 #[test]

@@ -10,7 +10,7 @@
 
 use std::collections::BTreeSet;
 
-use proto::channel::ChannelKey;
+use proto::channel::{ChannelKey, ChannelName};
 use proto::console::Subject;
 use proto::position::Position;
 
@@ -38,6 +38,8 @@ pub struct Case {
     pub key: ChannelKey,
     pub wanted: Wanted,
     pub located: Located,
+    /// The results of the same search under the other [prefixes](super::prefixed_names) of the name.
+    pub elsewhere: Vec<(ChannelName, Located)>,
     /// The replies about the subject in this channel.
     pub survey: Survey,
     /// The events of the cluster.
@@ -111,8 +113,8 @@ impl Case {
             }),
             _ => None,
         };
-        let (notes, others) = self.remarks(&finding);
         let similar = self.similar(&finding);
+        let (notes, others) = self.remarks(&finding, &similar);
         let next = self.next_step(&finding, &similar);
         let mut survey = self.survey;
         for (_, evidence) in &mut survey.replies {

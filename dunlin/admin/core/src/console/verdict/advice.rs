@@ -3,11 +3,12 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
+use proto::channel::ChannelName;
 use proto::console::Subject;
 
 use super::{Case, Evidence, Finding, RECENT_MS, cause};
 use crate::api::console::{Event, Kind, Verdict};
-use crate::console::search::{Located, Wanted};
+use crate::console::search::{Located, Target, Wanted};
 use crate::words::{counted, length};
 
 /// Most events of other clients and of backends.
@@ -15,7 +16,11 @@ const OTHERS_MAX: usize = 16;
 
 impl Case {
     /// Sentences that prove nothing about the user, and the events behind them.
-    pub(super) fn remarks(&self, finding: &Finding) -> (Vec<String>, Vec<Event>) {
+    pub(super) fn remarks(
+        &self,
+        finding: &Finding,
+        similar: &[String],
+    ) -> (Vec<String>, Vec<Event>) {
         let publishes = self.refused_publishes(finding);
         let strangers = self.refused_strangers(finding);
         let restrictions = self.replies().filter_map(|it| it.restrictions).max();
@@ -39,6 +44,11 @@ impl Case {
                 cause(event)
             ));
         }
+        notes.extend(self.misdirected(similar).map(|(name, at)| {
+            let ago = length(self.now.saturating_sub(at) / 1_000);
+            format!("A message was published to {name} {ago} ago, which is another channel.")
+        }));
+        notes.extend(self.note_on_absent(finding));
         notes.extend(self.note_on_unidentified(finding));
         notes.extend(self.note_on_time());
         let mut others = Vec::from_iter(publishes.into_iter().chain(strangers).cloned());
@@ -78,6 +88,48 @@ impl Case {
         all.filter(|event| event.kind == Kind::Refusal && is_near(event))
             .filter(|event| event.channel.is_some() || is_absent)
             .collect()
+    }
+
+    /// The channel with another prefix whose message fits the question better, and the time of that
+    /// message. `similar`: the channels that clients are known to use.
+    fn misdirected(&self, similar: &[String]) -> Option<(&ChannelName, u64)> {
+        let time = |located: &Located| match located {
+            Located::Possible(Target { at, event, .. }) => at.filter(|_| event.is_some()),
+            _ => None,
+        };
+        let distance = |found: u64| match self.wanted {
+            Wanted::Nearest { at, .. } => found.abs_diff(at),
+            _ => u64::MAX - found,
+        };
+        let own = time(&self.located).map(distance);
+        (self.elsewhere.iter())
+            .filter(|(name, _)| !similar.iter().any(|used| used == name.as_str()))
+            .filter_map(|(name, located)| Some((name, time(located)?)))
+            .min_by_key(|(_, at)| distance(*at))
+            .filter(|(_, at)| own.is_none_or(|own| distance(*at) < own))
+    }
+
+    /// A subscriber of a user who got the message elsewhere had left before it, and nothing has replaced it.
+    fn note_on_absent(&self, finding: &Finding) -> Option<String> {
+        let (Located::Possible(Target { at: Some(at), .. }), Verdict::Written, None) =
+            (&self.located, finding.verdict, &finding.opening)
+        else {
+            return None;
+        };
+        let was_subscribed =
+            |event: &&Event| event.kind == Kind::Close && !event.channels.is_empty();
+        let close = (self.events().filter(was_subscribed))
+            .filter(|close| at.checked_sub(close.at).is_some_and(|ago| ago < RECENT_MS))
+            .max_by_key(|close| close.at)?;
+        let open = self.replies().flat_map(|evidence| &evidence.connections);
+        let mut starts = (open.map(|open| open.opened_at))
+            .chain(self.events().filter_map(|event| event.opened_at));
+        starts.all(|start| start < close.at).then_some(format!(
+            "Connection {} of this user had ended {} before the message ({}), and none has opened since.",
+            close.connection?,
+            length((at - close.at) / 1_000),
+            cause(close)
+        ))
     }
 
     fn note_on_time(&self) -> Option<String> {
@@ -121,11 +173,16 @@ impl Case {
             let ended = evidence.events.iter().flat_map(|event| &event.channels);
             open.chain(ended).next().is_some()
         });
-        if is_in_use || matches!(finding.verdict, Verdict::Refused | Verdict::Unknown) {
+        let is_in_doubt = finding.verdict == Verdict::Unknown && !self.has_no_message();
+        if is_in_use || is_in_doubt || finding.verdict == Verdict::Refused {
             return Vec::new();
         }
         let names = self.replies().flat_map(|evidence| &evidence.similar);
         Vec::from_iter(BTreeSet::from_iter(names.map(ToString::to_string)))
+    }
+
+    fn has_no_message(&self) -> bool {
+        matches!(self.located, Located::Absent { .. })
     }
 
     pub(super) fn next_step(&self, finding: &Finding, similar: &[String]) -> String {
@@ -134,7 +191,7 @@ impl Case {
             (_, Some(connection), _) => format!(
                 "Compare {connection} with the socket id in the user's page. A sign-in, a token or a presence channel gives connections their user."
             ),
-            (Verdict::NeverPublished, _, Some(name)) => {
+            (Verdict::NeverPublished | Verdict::Unknown, _, Some(name)) => {
                 format!(
                     "Did you mean {name}? Clients subscribe to that name, and not to {channel}."
                 )
@@ -142,6 +199,14 @@ impl Case {
             (.., Some(name)) => format!(
                 "Clients subscribe to {name}, and the backend publishes to {channel}. Use one name in both."
             ),
+            (verdict @ (Verdict::NeverPublished | Verdict::Written | Verdict::Unknown), ..)
+                if let Some((name, _)) = self.misdirected(similar) =>
+            {
+                format!(
+                    "If you mean the message to {name}, let the backend publish to {channel}, with the whole name. Otherwise: {}",
+                    usual_step(verdict)
+                )
+            }
             (verdict, ..) => (self.special_step(verdict))
                 .unwrap_or_else(|| usual_step(verdict))
                 .into(),
@@ -178,7 +243,7 @@ fn usual_step(verdict: Verdict) -> &'static str {
             "Check the name of the channel in the backend, the response to its publish, and whether it has excluded this connection."
         }
         Verdict::NotConnected => {
-            "Check why the client was away, and whether it renews its token. A client that resumes gets what was published meanwhile."
+            "Check why the client was away: `dunlin inspect errors` lists refused tokens and origins. A client that resumes gets what was published meanwhile."
         }
         Verdict::NotSubscribed => {
             "Check when the client subscribes and unsubscribes, and compare the names of its channels."
