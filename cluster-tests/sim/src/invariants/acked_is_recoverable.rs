@@ -5,7 +5,8 @@
 //! A gap may be announced only for what has left the history. Otherwise an implementation
 //! that announces a gap for every loss would pass. This includes the recovery of Centrifuge clients,
 //! whose cursors stay behind joins and leaves. A branch expires like a publication, so a gap is allowed
-//! for a client that was away when it was made, or does not learn of branches.
+//! for a client that was away when it was made, or does not learn of branches. The gap of a replaced
+//! epoch also ends before the branch.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
@@ -96,8 +97,11 @@ pub fn check(trace: &Trace) -> Verdict {
                         trace.rules.of(*channel).kept_by_all(),
                         placed_at.get(&missed).copied(),
                     );
+                    let moved = &trace.entries[*since];
                     let lacked = trace.branched_after(*at).filter(|made| {
-                        centrifuge.contains(connection) || trace.entries[*since].at <= *made
+                        centrifuge.contains(connection)
+                            || moved.at <= *made
+                            || matches!(moved.fact, Fact::Gap { gap, .. } if gap.reason != GapReason::Expired)
                     });
                     let lacks_branch =
                         || lacked.is_some() && !is_kept(&limits, *at, gap, lacked, now);
