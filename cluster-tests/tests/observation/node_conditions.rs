@@ -61,7 +61,7 @@ pub(crate) async fn status_drops(admin: &str, text: &str) {
 
 #[tokio::test]
 async fn status_explains_gaps_with_a_crash_of_the_server() -> Result<()> {
-    const CRASHED: &str = "did not stop as planned";
+    const CRASHED: &str = "after an unplanned stop";
     let place = Single::new()?;
     let mut server = place.start("").await?;
     let client = AbsentClient::from(&place.clients, "room").await?;

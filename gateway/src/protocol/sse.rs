@@ -89,10 +89,9 @@ async fn open(attempt: &Attempt, app: Option<&Arc<App>>) -> Result<Response, Pro
     };
     let stream = stream_parameters(&request.uri, &request.headers, (&app.bounds, alphabet))
         .map_err(|(code, message)| Problem::new(code, message))?;
-    let most = attempt.context.config.limits.connection.subscriptions_max;
-    if stream.channels.len() > most as usize {
+    let limits = &attempt.context.config.limits.connection;
+    if let Err(message) = check_count(stream.channels.len(), limits) {
         (attempt.context.metrics).count_limited(Limiter::Subscriptions, 1);
-        let message = format!("a stream may have {most} channels (subscriptions_max); name fewer");
         return Err(Problem::new(ErrorCode::BadRequest, message));
     }
     let grant = match bearer(&request.headers).or(stream.token.as_deref()) {

@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use proto::position::{Gap, Position};
 
+use crate::connection::Limits;
 use crate::protocol::has_control;
 
 mod broadcasts;
@@ -48,6 +49,22 @@ pub const CHANNELS_MAX: usize = 64;
 
 /// Represents an unknown position in a cursor.
 const UNKNOWN: &str = "-";
+
+/// Checks the number of channels that a stream names.
+///
+/// # Errors
+/// A message for the client, with the limit that binds.
+pub fn check_count(channels: usize, limits: &Limits) -> Result<(), String> {
+    let configured = limits.subscriptions_max as usize;
+    let (most, remedy) = match configured < CHANNELS_MAX {
+        true => (configured, " (subscriptions_max); name fewer"),
+        false => (CHANNELS_MAX, "; open another stream for the others"),
+    };
+    match channels > most {
+        true => Err(format!("a stream may have {most} channels{remedy}")),
+        false => Ok(()),
+    }
+}
 
 /// The first part of a block: event and data. Data with several lines becomes several fields.
 pub fn body(event: &str, data: &str) -> String {
@@ -197,6 +214,17 @@ mod tests {
         Position {
             epoch: Epoch(0xa),
             offset: Offset(offset),
+        }
+    }
+
+    #[test]
+    fn a_stream_of_too_many_channels_is_told_the_lower_limit() {
+        let check = |channels, most| check_count(channels, &Limits::new(most, 1, 1));
+        assert_eq!((check(2, 2), check(64, 1_000)), (Ok(()), Ok(())));
+        for (channels, most, told) in [(3, 2, "2"), (65, 2, "2"), (65, 1_000, "64")] {
+            let message = check(channels, most).unwrap_err();
+            assert!(message.contains(&format!(" {told} channels")), "{message}");
+            assert_eq!(message.contains("subscriptions_max"), most == 2);
         }
     }
 

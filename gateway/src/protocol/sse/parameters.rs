@@ -97,11 +97,8 @@ pub(super) fn stream_parameters(
     }
     channels.sort_unstable();
     channels.dedup();
-    if channels.is_empty() || channels.len() > sse::CHANNELS_MAX {
-        return Err(bad(format!(
-            "name 1 to {} channels: ?channel=a&channel=b",
-            sse::CHANNELS_MAX
-        )));
+    if channels.is_empty() {
+        return Err(bad("name the channels: ?channel=a&channel=b".into()));
     }
     // A URL can have a fixed start. Libraries append their own id to it, or send the header.
     let header = headers.get_all("last-event-id").iter();
@@ -193,7 +190,5 @@ mod tests {
             parameters("channel=a&envelope=1"),
             Err(ErrorCode::BadRequest)
         );
-        let many: Vec<String> = (0..65).map(|n| format!("channel=c{n}")).collect();
-        assert_eq!(parameters(&many.join("&")), Err(ErrorCode::BadRequest));
     }
 }

@@ -40,6 +40,6 @@ kinds! {
         "requests_refused",
         Impact::Risk,
         "Many requests are refused as wrong",
-        "For forbidden_origin, check allowed_origins. For signatures and tokens, check the key, the secret and the clock of the callers. `dunlin inspect errors` has details.",
+        "For forbidden_origin, check allowed_origins. For signatures and tokens, check the key, the secret and the clock of the callers. For upgrade_pending, finish the upgrade. `dunlin inspect errors` has details.",
     );
 }

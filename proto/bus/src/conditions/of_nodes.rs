@@ -86,7 +86,7 @@ kinds! {
     SERVER_CRASHED = Kind::new(
         "server_crashed",
         Impact::Risk,
-        "The last run of the server did not stop as planned",
+        "The server runs again after an unplanned stop",
         "Find the cause in its log, or that of its supervisor.",
     );
     /// Echoes arrive, but too late. The subject is the standby.
