@@ -326,6 +326,34 @@ fn a_write_names_a_connection_that_has_left_and_not_returned() {
 }
 
 #[test]
+fn a_write_names_a_second_connection_that_came_too_late() {
+    let gap = Event {
+        connection: "1.3".parse().ok(),
+        process: "g1".into(),
+        previous: Some(at(4)),
+        position: Some(at(5)),
+        ..event(Kind::Gap, "expired", AT + 9, vec![])
+    };
+    for (can_resume, events, said) in [
+        (true, vec![gap], Some("Written to 1 of 2 connections")),
+        (false, vec![], Some("1.3 of this user subscribed after")),
+        (true, vec![], None),
+    ] {
+        let mut case = case(Some(span(4, 5, 5)), events);
+        let connections = &mut case.survey.replies[0].1.connections;
+        let mut late = connections[0].clone();
+        (late.id, late.opened_at, late.channels) = ("1.3".into(), AT + 5, span(5, 5, 5));
+        late.channels[0].can_resume = can_resume;
+        connections.push(late);
+        let answer = case.explain();
+        assert_eq!(answer.verdict, Written);
+        assert_eq!(answer.next.contains("did not get it"), said.is_some());
+        let all = answer.sentence + &answer.notes.concat();
+        assert!(all.contains(said.unwrap_or("Written: ")), "{all}");
+    }
+}
+
+#[test]
 fn a_similar_name_is_offered_although_a_crash_may_have_lost_the_message() {
     let mut case = Case {
         located: Located::Absent {

@@ -197,8 +197,13 @@ impl Case {
         );
         outcomes.extend(target.at.into_iter().flat_map(|at| self.refusals(at)));
         let with = |verdict| outcomes.iter().find(|one| one.finding.verdict == verdict);
-        if let Some(written) = with(Verdict::Written) {
-            return Self::count_connections(written.finding.clone(), &outcomes, &spans);
+        if let Some(written) = with(Verdict::Written).map(|one| one.finding.clone()) {
+            outcomes.extend(
+                spans
+                    .iter()
+                    .filter_map(|span| self.judge_late_return(span, target)),
+            );
+            return Self::count_connections(written, &outcomes, &spans);
         }
         if let Some(unknown) = with(Verdict::Unknown) {
             return unknown.finding.clone();

@@ -39,7 +39,8 @@ pub(super) fn missed(seen: &ClusterView<'_>, members: &Members, problems: &[Prob
     let is_unknown = !unheard.is_empty() || !seen.has_bus;
     let explains_resets = explains_resets(seen, members);
     let [unexplained, by_choice] = gaps(seen, explains_resets);
-    let [losses_of_ended, resets_of_ended] = gaps_of_ended(&ended, explains_resets);
+    let [losses_of_ended, resets_of_ended] =
+        gaps_of_ended(&ended, explains_resets, by_choice.is_some());
     let mut all: Vec<Answer> = state_lost(seen)
         .into_iter()
         .chain(of(Impact::Loss, DID))
@@ -218,8 +219,12 @@ fn locked_out(seen: &ClusterView<'_>, ended: &[EndedGateway<'_>]) -> Option<Answ
     Some(Answer::new(State::Wait, MAY_HAVE, why))
 }
 
-/// Like [`gaps`], for the gateways that have ended.
-fn gaps_of_ended(ended: &[EndedGateway<'_>], explains_resets: bool) -> [Option<Answer>; 2] {
+/// Like [`gaps`], for the gateways that have ended. `has_named_reset`: that answer gives the cause already.
+fn gaps_of_ended(
+    ended: &[EndedGateway<'_>],
+    explains_resets: bool,
+    has_named_reset: bool,
+) -> [Option<Answer>; 2] {
     let (mut losses, mut resets) = (0, 0);
     for clients in ended.iter().map(|gateway| gateway.clients) {
         let by_choice = clients.resets * u32::from(explains_resets);
@@ -229,12 +234,16 @@ fn gaps_of_ended(ended: &[EndedGateway<'_>], explains_resets: bool) -> [Option<A
     [
         (losses > 0).then(|| {
             let times = counted(losses, "time");
-            let why = format!("Clients of gateways that have ended since missed messages {times}.");
+            let why = format!("Clients missed messages {times}, at gateways that no longer run.");
             Answer::new(State::Wait, DID, why)
         }),
         (resets > 0).then(|| {
             let gaps = counted(resets, "gap");
-            let why = format!("{RESET}. Gateways that have ended since announced {gaps}.");
+            let count = format!("Gateways that have ended since announced {gaps}.");
+            let why = match has_named_reset {
+                true => count,
+                false => format!("{RESET}. {count}"),
+            };
             Answer::new(State::Good, BY_CHOICE, why)
         }),
     ]

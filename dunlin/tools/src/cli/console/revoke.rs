@@ -14,7 +14,7 @@ pub struct Options {
     /// Id of the user, as in its tokens.
     user: String,
     /// Also refuse the user's new tokens and sign-ins for this time, such as 10m or 24h. At most 30 days.
-    #[arg(long, value_name = "TIME", value_parser = values::within(values::seconds::<u64>, 1..=SECS_MAX))]
+    #[arg(long, value_name = "TIME", value_parser = length_of_block)]
     block: Option<u64>,
     /// End a block, and revoke nothing. Tokens that are revoked stay so.
     #[arg(long, conflicts_with = "block")]
@@ -23,6 +23,14 @@ pub struct Options {
     app: AppChoice,
     #[command(flatten)]
     at: AdminTarget,
+}
+
+fn length_of_block(text: &str) -> Result<u64, String> {
+    let secs = values::seconds(text)?;
+    let is_allowed = (1..=SECS_MAX).contains(&secs);
+    is_allowed
+        .then_some(secs)
+        .ok_or_else(|| "expected 1s to 30d".into())
 }
 
 pub fn run(options: &Options) -> Result<(), Failure> {

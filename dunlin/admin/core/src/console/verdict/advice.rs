@@ -48,7 +48,7 @@ impl Case {
             let ago = length(self.now.saturating_sub(at) / 1_000);
             format!("A message was published to {name} {ago} ago, which is another channel.")
         }));
-        notes.extend(self.note_on_absent(finding));
+        notes.extend(self.note_on_other_connection(finding));
         notes.extend(self.note_on_unidentified(finding));
         notes.extend(self.note_on_time());
         let mut others = Vec::from_iter(publishes.into_iter().chain(strangers).cloned());
@@ -109,13 +109,19 @@ impl Case {
             .filter(|(_, at)| own.is_none_or(|own| distance(*at) < own))
     }
 
-    /// A subscriber of a user who got the message elsewhere had left before it, and nothing has replaced it.
-    fn note_on_absent(&self, finding: &Finding) -> Option<String> {
-        let (Located::Possible(Target { at: Some(at), .. }), Verdict::Written, None) =
+    /// The message was written to the user, but another connection was not there for it.
+    fn note_on_other_connection(&self, finding: &Finding) -> Option<String> {
+        let (Located::Possible(target), Verdict::Written, None) =
             (&self.located, finding.verdict, &finding.opening)
         else {
             return None;
         };
+        if let Some(connection) = self.latecomer(target) {
+            return Some(format!(
+                "Connection {connection} of this user subscribed after the message, and does not resume."
+            ));
+        }
+        let at = target.at?;
         let was_subscribed =
             |event: &&Event| event.kind == Kind::Close && !event.channels.is_empty();
         let close = (self.events().filter(was_subscribed))
@@ -207,9 +213,26 @@ impl Case {
                     usual_step(verdict)
                 )
             }
+            (Verdict::Written, ..) => self.step_after_write(finding),
             (verdict, ..) => (self.special_step(verdict))
                 .unwrap_or_else(|| usual_step(verdict))
                 .into(),
+        }
+    }
+
+    /// The operator may mean another connection, or another message.
+    fn step_after_write(&self, finding: &Finding) -> String {
+        let usual = usual_step(Verdict::Written);
+        if finding.opening.is_some() || self.note_on_other_connection(finding).is_some() {
+            format!(
+                "If you mean the connection that did not get it, correct the cause, and let that client resume or reload its state. Otherwise: {usual}"
+            )
+        } else if self.wanted == Wanted::Latest {
+            format!(
+                "{usual} If you mean a later message, it has not reached this channel: check the name in the backend."
+            )
+        } else {
+            usual.into()
         }
     }
 

@@ -16,6 +16,8 @@ use crate::words::{length, list};
 const JOURNAL_MS: u64 = 60 * 60_000;
 /// For how long a gateway may still have clients after it was asked to stop.
 const DRAIN_MS: u64 = 5 * 60_000;
+/// For how long a gateway that still receives may deliver after it was declared dead.
+const UNAWARE_MS: u64 = 5_000;
 const TOO_OLD: &str = "that was more than an hour ago, and the evidence is not complete any more";
 
 impl Case {
@@ -140,10 +142,11 @@ impl Case {
             || later().filter(|one| one.is_noticed()).count() >= NOTICED_MAX
     }
 
-    /// A gateway whose end is not recorded, and that was not asked. A node that has started since a
-    /// time does not know the gateways that have been silent from then on.
-    fn forgotten_gateway(&self, since: u64) -> Option<&str> {
-        let is_new_node = |one: &Entry| one.at.millis() >= since && one.is(EventKind::Started);
+    /// A gateway whose end is not recorded, and that was not asked. A node that has started later does
+    /// not know a gateway that it has not heard since.
+    fn forgotten_gateway(&self) -> Option<&str> {
+        let node_starts = self.journal.iter().filter(|one| one.is(EventKind::Started));
+        let last_node_start = node_starts.map(|one| one.at).max()?;
         let mut last = BTreeMap::new();
         for entry in &self.journal {
             let runs = match entry.what {
@@ -153,14 +156,12 @@ impl Case {
                 EventDetails::GatewayGone(_) => false,
                 _ => continue,
             };
-            last.insert(entry.subject(), runs);
+            last.insert(entry.subject(), runs && entry.at <= last_node_start);
         }
-        last.retain(|name, runs| {
-            *runs && self.survey.replies.iter().all(|(other, _)| other != name)
+        last.retain(|name, may_be_forgotten| {
+            *may_be_forgotten && self.survey.replies.iter().all(|(other, _)| other != name)
         });
-        last.into_keys()
-            .next()
-            .filter(|_| self.journal.iter().any(is_new_node))
+        last.into_keys().next()
     }
 
     fn missing_gateway(&self, since: u64) -> Option<String> {
@@ -174,7 +175,7 @@ impl Case {
         if !silent.is_empty() {
             return Some(format!("there is no reply from {}", list(&silent)));
         }
-        if let Some(name) = self.forgotten_gateway(since) {
+        if let Some(name) = self.forgotten_gateway() {
             return Some(format!("there is no reply from {name}"));
         }
         if replies.is_empty() {
@@ -198,7 +199,7 @@ impl Case {
                     event: GatewayEvent::Failed,
                     ..
                 }
-                | EventDetails::GatewayGone(_) => 0,
+                | EventDetails::GatewayGone(_) => UNAWARE_MS,
                 _ => return false,
             };
             let mut running = replies

@@ -113,6 +113,39 @@ impl Case {
         })
     }
 
+    /// A subscription that has begun with a gap in which the message is.
+    pub(super) fn judge_late_return(&self, span: &Span<'_>, target: &Target) -> Option<Outcome> {
+        let gap = self.gap(span, target)?;
+        (self.place(span, target) == Place::Before).then(|| Outcome {
+            at: gap.at,
+            connection: Some(span.connection.clone()),
+            may_return: false,
+            finding: Verdict::CutOff.because(format!(
+                "connection {} at {} came back later, and the message is in its gap ({})",
+                span.connection,
+                span.gateway,
+                cause(gap)
+            )),
+        })
+    }
+
+    /// A subscription that cannot resume, and has begun after the message, beside one that had it.
+    pub(super) fn latecomer(&self, target: &Target) -> Option<String> {
+        let spans = self.spans(|evidence| (&evidence.connections, &evidence.events));
+        let at = |place| {
+            spans
+                .iter()
+                .filter(move |span| self.place(span, target) == place)
+        };
+        let is_other_client = |late: &Span<'_>| {
+            at(Place::Written).any(|span| span.end.is_none_or(|end| end.at > late.opened_at))
+        };
+        at(Place::Before)
+            .filter(|span| span.subscription.from.is_some() && !span.subscription.can_resume)
+            .find(|span| is_other_client(span))
+            .map(|span| span.connection.clone())
+    }
+
     /// A further clause, if the gateway of a subscription has started after the message.
     fn later_start(&self, span: &Span<'_>, target: &Target) -> Option<String> {
         let mut replies = self.survey.replies.iter();
