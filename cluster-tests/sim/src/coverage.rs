@@ -189,6 +189,10 @@ pub enum Case {
     ExcusedCleared,
     /// A client has a gap, because a branch has expired.
     ExcusedExpiredBranch,
+    /// A client has a gap without a message, because a join or leave expired before its gateway had it.
+    ExcusedExpiredJoin,
+    /// A deposed leader has planned to give up a shard whose row has changed since.
+    ExcusedOutdatedPlan,
     /// A revoked token was accepted, because its shard had lost its state.
     ExcusedLostStanding,
     /// A present user has left, because the nodes did not hear that user's gateways.

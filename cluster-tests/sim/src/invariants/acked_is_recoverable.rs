@@ -6,7 +6,8 @@
 //! that announces a gap for every loss would pass. This includes the recovery of Centrifuge clients,
 //! whose cursors stay behind joins and leaves. A branch expires like a publication, so a gap is allowed
 //! for a client that was away when it was made, or does not learn of branches. The gap of a replaced
-//! epoch also ends before the branch.
+//! epoch also ends before the branch. A gap without a message is that of a gateway which lacks an
+//! expired join or leave.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
@@ -109,6 +110,7 @@ pub fn check(trace: &Trace) -> Verdict {
                         && !(lacks_branch() && trace.count(Case::ExcusedExpiredBranch))
                         && !(cleared.get(&at.epoch) >= Some(&at.offset)
                             && trace.count(Case::ExcusedCleared))
+                        && !(gap.latest == *at && trace.count(Case::ExcusedExpiredJoin))
                 });
                 if !forbidden.remove(&(*connection, *channel)) && needless {
                     return broken(

@@ -41,6 +41,16 @@ impl World {
                 .rows()
                 .get(usize::from(assignment.shard.0))?
                 .as_ref()?;
+            // The plan of a deposed leader is refused if the row has changed meanwhile.
+            let agreed =
+                self.agreement.last().cluster.rows()[usize::from(assignment.shard.0)].as_ref();
+            if assignment
+                .version
+                .is_some_and(|version| agreed.is_some_and(|row| row.version != version))
+                && self.trace.count(Case::ExcusedOutdatedPlan)
+            {
+                return None;
+            }
             let running = row.in_sync().chain([&row.owner]).find(is_seen);
             let standby = running.and_then(|node| self.place_of(node));
             let standby = standby.or_else(|| self.saved_copy(cluster, assignment.shard, row))?;
