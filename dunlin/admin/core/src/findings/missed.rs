@@ -234,7 +234,7 @@ fn gaps_of_ended(
     [
         (losses > 0).then(|| {
             let times = counted(losses, "time");
-            let why = format!("Clients missed messages {times}, at gateways that no longer run.");
+            let why = format!("Clients missed messages {times}, at gateways that have ended.");
             Answer::new(State::Wait, DID, why)
         }),
         (resets > 0).then(|| {

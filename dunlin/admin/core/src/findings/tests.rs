@@ -358,7 +358,7 @@ fn resets_stay_a_choice_when_their_gateway_has_ended() {
             clients,
         },
     });
-    let loss = "Yes: Clients missed messages 4 times, at gateways that no longer run.";
+    let loss = "Yes: Clients missed messages 4 times, at gateways that have ended.";
     world.expect(Missed, Wait, loss);
     (world.journal).add_event(&event(EventKind::FailedOver, "n3", "n1", 60));
     world.expect(Missed, Good, "Only by choice: Channels with ack = \"owner\" were reset when their node failed. Gateways that have ended since announced 4 gaps.");

@@ -46,7 +46,7 @@ impl Case {
         }
         notes.extend(self.misdirected(similar).map(|(name, at)| {
             let ago = length(self.now.saturating_sub(at) / 1_000);
-            format!("A message was published to {name} {ago} ago, which is another channel.")
+            format!("A message was published to {name}, another channel, {ago} ago.")
         }));
         notes.extend(self.note_on_other_connection(finding));
         notes.extend(self.note_on_unidentified(finding));
