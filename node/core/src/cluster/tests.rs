@@ -31,7 +31,7 @@ pub(crate) fn node(name: &str, incarnation: u64) -> NodeRef {
     }
 }
 
-fn assignment(shard: u16, owner: NodeRef, under: Option<u64>) -> Command {
+pub(crate) fn assignment(shard: u16, owner: NodeRef, under: Option<u64>) -> Command {
     Command::Assign(vec![Assignment {
         shard: ShardId(shard),
         owner,

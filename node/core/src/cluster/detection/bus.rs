@@ -5,7 +5,7 @@
 //! This applies only while at least half of the members have the bus. If it is away for all,
 //! moving shards does not help.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use proto::id::{Incarnation, NodeId, NodeRef};
@@ -13,7 +13,8 @@ use proto::time::Timestamp;
 
 use super::judge::REPORT_LASTS;
 use super::probation::Probation;
-use crate::cluster::Cluster;
+use super::stalls::WELL_NODES_MIN;
+use crate::cluster::{Cluster, Row};
 
 /// How long a node must have reported the loss. If the bus fails for all nodes, all of them
 /// report it within less time.
@@ -84,6 +85,12 @@ impl BusOutages {
             }
             return Vec::new();
         }
+        // A longer wait must not leave the shards with one copy.
+        let is_needed = || {
+            let copies = cluster.rows().iter().flatten().flat_map(Row::copies);
+            let holders = copies.filter(|node| !cluster.gives_away(node));
+            !cluster.rows().is_empty() && BTreeSet::from_iter(holders).len() < WELL_NODES_MIN
+        };
         let mut well_since = BTreeMap::new();
         let mut changes = Vec::new();
         self.probations.retain(|node, _| cluster.is_current(node));
@@ -101,7 +108,8 @@ impl BusOutages {
             } else if member.off_bus && lost.is_none() {
                 let since = self.well_since.get(&node).copied().unwrap_or(now);
                 well_since.insert(node.clone(), since);
-                if now.since(since) >= probation.wait(WELL) {
+                let well_for = now.since(since);
+                if well_for >= probation.wait(WELL) || well_for >= WELL && is_needed() {
                     changes.push((node, true));
                 }
             }
@@ -115,7 +123,7 @@ impl BusOutages {
 mod tests {
     use super::*;
     use crate::cluster::Command;
-    use crate::cluster::tests::{node, registration};
+    use crate::cluster::tests::{assignment, founding, node, registration};
 
     /// `a` (2), `b` (3) and `c` (4).
     fn cluster() -> Cluster {
@@ -175,8 +183,22 @@ mod tests {
 
     #[test]
     fn node_that_loses_the_bus_again_and_again_waits_longer() {
+        assert_waits([node("a", 2), node("c", 4)], [5, 20, 80, 320, 600]);
+    }
+
+    #[test]
+    fn node_does_not_wait_longer_while_one_node_has_all_copies() {
+        assert_waits([node("a", 2), node("a", 2)], [5; 5]);
+    }
+
+    /// The waits of `b` after each loss of the bus, while two shards have these owners.
+    fn assert_waits(owners: [NodeRef; 2], waits_s: [u64; 5]) {
         let (mut cluster, mut buses, mut now) = (cluster(), BusOutages::default(), 0);
-        for (index, wait_s) in (10..).step_by(2).zip([5, 20, 80, 320, 600]) {
+        cluster.apply(5, Command::Found(founding(2, 3)));
+        for (shard, owner) in (0..).zip(owners) {
+            cluster.apply(6 + u64::from(shard), assignment(shard, owner, None));
+        }
+        for (index, wait_s) in (10..).step_by(2).zip(waits_s) {
             cluster.apply(index, bus(node("b", 3), false));
             let is_back = |s: &u64| {
                 !buses

@@ -16,6 +16,9 @@ const GONE_PER_ENTRY: usize = 1_024;
 pub const REPORT_LASTS: Duration = Duration::from_secs(1);
 /// A node that has started this long before the first report of a gateway may never have heard it.
 const REPORTED_WITHIN: Duration = Duration::from_secs(6);
+/// After reports for this long, a minority is enough. The other nodes may never have heard the gateway,
+/// because they were paused or lacked the bus.
+const MINORITY_AFTER: Duration = Duration::from_secs(6);
 
 /// The reports of the nodes about silent gateways, at the leader.
 #[derive(Debug, Default)]
@@ -25,6 +28,8 @@ pub struct GatewayJudge {
     started: BTreeMap<Incarnation, Option<Timestamp>>,
     /// When each silent gateway was first reported.
     reported: BTreeMap<GatewayRef, Timestamp>,
+    /// When the reports were last judged.
+    judged_at: Option<Timestamp>,
 }
 
 #[derive(Debug)]
@@ -68,7 +73,7 @@ impl GatewayJudge {
     /// The gateways to declare dead: a majority of the members, including those without a
     /// report, has reported their silence, and they have not been declared dead before. Nodes that
     /// are `dead` do not count, because a zone that fails may have most of the members. Nor do
-    /// nodes that have started too late to know the gateway.
+    /// nodes that have started too late to know the gateway. Reports that last need no majority.
     pub fn gone(
         &mut self,
         now: Timestamp,
@@ -90,13 +95,16 @@ impl GatewayJudge {
                 }
             }
         }
+        // While this node did not lead, a gateway may have been heard again.
+        let is_continuous =
+            (self.judged_at.replace(now)).is_some_and(|at| now.since(at) < MINORITY_AFTER);
         self.reported
-            .retain(|gateway, _| votes.contains_key(gateway));
+            .retain(|gateway, _| is_continuous && votes.contains_key(gateway));
         if votes.is_empty() {
             return Vec::new();
         }
         let dead = dead();
-        let has_majority = |(gateway, votes): &(&GatewayRef, Vec<Incarnation>)| {
+        let is_dead = |(gateway, votes): &(&GatewayRef, Vec<Incarnation>)| {
             let reported = *self.reported.entry((*gateway).clone()).or_insert(now);
             let could_know = |member: &&Member| {
                 let started = self.started.get(&member.incarnation).copied().flatten();
@@ -107,8 +115,9 @@ impl GatewayJudge {
                 .values()
                 .filter(|member| !dead.contains(&member.node()));
             votes.len() > living.filter(could_know).count() / 2
+                || now.since(reported) >= MINORITY_AFTER
         };
-        let silent = votes.into_iter().filter(has_majority);
+        let silent = votes.into_iter().filter(is_dead);
         let silent = silent.map(|(gateway, _)| gateway);
         let new = silent.filter(|gateway| !cluster.gone().contains(gateway));
         new.take(GONE_PER_ENTRY).cloned().collect()
@@ -192,6 +201,19 @@ mod tests {
             let gone = judge.gone(at(reported_at), &cluster, BTreeSet::new);
             assert_eq!(gone == [gateway(1)], is_gone);
         }
+    }
+
+    #[test]
+    fn a_minority_is_enough_after_six_seconds_of_reports() {
+        let (cluster, mut judge) = (cluster(), GatewayJudge::default());
+        let mut first_death = |times: std::ops::Range<u64>| {
+            times.step_by(250).find(|ms| {
+                judge.report(at(*ms), node("a", 2), silent());
+                judge.gone(at(*ms), &cluster, BTreeSet::new) == [gateway(1)]
+            })
+        };
+        assert_eq!(first_death(0..5_000), None);
+        assert_eq!(first_death(20_000..30_000), Some(26_000));
     }
 
     #[test]

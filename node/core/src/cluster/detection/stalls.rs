@@ -27,7 +27,7 @@ const RECOVERY: Duration = Duration::from_secs(10);
 /// How long a report counts.
 const REPORT_LASTS: Duration = Duration::from_secs(2);
 /// An owner and a standby.
-const WELL_NODES_MIN: usize = 2;
+pub(super) const WELL_NODES_MIN: usize = 2;
 /// A node keeps failing if it has failed this often, each time within the pause after the last time.
 const FAILURES_MIN: usize = 3;
 const FAILURES_PAUSE: Duration = Duration::from_secs(15);
