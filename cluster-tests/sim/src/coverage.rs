@@ -193,6 +193,8 @@ pub enum Case {
     ExcusedExpiredJoin,
     /// A deposed leader has planned to give up a shard whose row has changed since.
     ExcusedOutdatedPlan,
+    /// A publish requires a standby, and format 1 cannot set aside a node that keeps failing.
+    ExcusedFailingStandby,
     /// A revoked token was accepted, because its shard had lost its state.
     ExcusedLostStanding,
     /// A present user has left, because the nodes did not hear that user's gateways.

@@ -142,6 +142,7 @@ pub struct Trace {
     /// For the entries about inherited publications: when the earlier owner recorded them.
     backdated: HashMap<usize, Moment>,
     branched: HashMap<Position, Moment>,
+    joined: HashMap<Position, Moment>,
     now: Moment,
     step: u64,
 }
@@ -335,7 +336,15 @@ impl Trace {
         self.heads.insert(at.epoch, (at.offset, fence));
         if entry.is_clear() {
             self.add(HistoryFact::Cleared(at).of(channel));
+        } else {
+            let made = self.recorded.get(&at).map_or(self.now, |(_, made)| *made);
+            self.joined.entry(self.lineage.plain(at)).or_insert(made);
         }
+    }
+
+    /// When the first join or leave after the message at this position began to age.
+    pub fn joined_after(&self, message: Position) -> Option<Moment> {
+        self.joined.get(&message).copied()
     }
 
     /// All connections that have spoken a protocol.

@@ -104,13 +104,14 @@ pub fn check(trace: &Trace) -> Verdict {
                             || moved.at <= *made
                             || matches!(moved.fact, Fact::Gap { gap, .. } if gap.reason != GapReason::Expired)
                     });
-                    let lacks_branch =
-                        || lacked.is_some() && !is_kept(&limits, *at, gap, lacked, now);
+                    let has_expired =
+                        |made: Option<Moment>| made.is_some() && !is_kept(&limits, *at, gap, made, now);
+                    let joined = trace.joined_after(*at).filter(|_| gap.latest == *at);
                     is_kept(&limits, *at, gap, missed_at, now)
-                        && !(lacks_branch() && trace.count(Case::ExcusedExpiredBranch))
+                        && !(has_expired(lacked) && trace.count(Case::ExcusedExpiredBranch))
                         && !(cleared.get(&at.epoch) >= Some(&at.offset)
                             && trace.count(Case::ExcusedCleared))
-                        && !(gap.latest == *at && trace.count(Case::ExcusedExpiredJoin))
+                        && !(has_expired(joined) && trace.count(Case::ExcusedExpiredJoin))
                 });
                 if !forbidden.remove(&(*connection, *channel)) && needless {
                     return broken(

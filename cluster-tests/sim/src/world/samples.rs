@@ -57,7 +57,7 @@ impl World {
             if node.me != *owner {
                 return None;
             }
-            let state = node.describe(shard, key)?;
+            let state = node.readable(shard)?.describe(key);
             let mut followers = state.iter().flat_map(|state| &state.followers);
             Some(followers.any(|(follower, _)| follower == me))
         };

@@ -125,6 +125,8 @@ impl World {
             self.trace.count(Case::ExcusedOnlyCopyHarmed);
         } else if healthy < 2 && needs_standby {
             self.trace.count(Case::ExcusedNoNodeForStandby);
+        } else if rules.requires_standby && self.keeps_failing_node() {
+            self.trace.count(Case::ExcusedFailingStandby);
         } else {
             let gateways = (0..self.scenario.gateways)
                 .filter(|gateway| self.is_healthy(Process::Gateway(*gateway)));
@@ -139,6 +141,16 @@ impl World {
                 self.trace.count(Case::ServiceDuringFault);
             }
         }
+    }
+
+    /// Format 1 cannot record that a node comes and goes, so each of its failures costs standbys.
+    fn keeps_failing_node(&self) -> bool {
+        let comes_and_goes = |window: &Window| {
+            self.scenario.repeats(window.fault)
+                && matches!(window.fault.harm(), Harm::One(node @ Process::Node(_)) if !self.is_healthy(node))
+        };
+        self.agreement.last().cluster.format().is_one()
+            && self.scenario.faults.iter().any(comes_and_goes)
     }
 
     /// `false` for all processes while no service is required.
