@@ -271,7 +271,7 @@ impl Mesh {
 
     fn take_input(&mut self, now: Timestamp, input: Input, effects: &mut Vec<Effect>) {
         if let Input::Publish { ticket, order } = &input
-            && let Some(event) = self.output.metrics.recorder.publication(order)
+            && let Some(event) = self.output.metrics.recorder.observe_publish(order)
         {
             self.callers.trace(*ticket, event);
         }

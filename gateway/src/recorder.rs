@@ -7,6 +7,7 @@ use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 use axum::http::request::Parts;
 use proto::app::App;
+use proto::console::publishes::RecentPublishes;
 use proto::console::record::Record;
 use proto::console::traces::{Batch, Poll};
 use proto::console::{Connection, Event, Kind, Operation, Subject};
@@ -29,6 +30,7 @@ const SLICE: u32 = 1_024;
 #[derive(Debug, Default)]
 pub struct Recorder {
     record: Mutex<Record>,
+    publishes: Mutex<RecentPublishes>,
     pub(crate) traces: SharedTraces,
     /// With the time of their start.
     workers: OnceLock<(UnixTime, Vec<Access>)>,
@@ -38,6 +40,13 @@ impl Recorder {
     /// Workers wait while this is held.
     pub fn record(&self) -> MutexGuard<'_, Record> {
         self.record.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Publishes wait while this is held.
+    pub fn publishes(&self) -> MutexGuard<'_, RecentPublishes> {
+        self.publishes
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Since when it has recorded.
@@ -127,15 +136,17 @@ impl Recorder {
         }
     }
 
-    /// The event for a publish, without its result. `None`: nothing is traced, or the order is no
-    /// message for clients.
-    pub(crate) fn publication(&self, order: &Order) -> Option<Event> {
+    /// Records the channel of a publish, and returns its event, without the result. `None`: nothing is
+    /// traced, or the order is no message for clients.
+    pub(crate) fn observe_publish(&self, order: &Order) -> Option<Event> {
         let content = match &order.action {
-            Action::Publish(content) if self.traces.is_active() && &*content.event != ORDER => {
-                content
-            }
+            Action::Publish(content) if &*content.event != ORDER => content,
             _ => return None,
         };
+        self.publishes().insert(&order.key, order.accepted_at);
+        if !self.traces.is_active() {
+            return None;
+        }
         let addressee = order.key.channel.user().map(Into::into);
         Some(Event {
             connection: content

@@ -15,6 +15,7 @@ use crate::mastodon;
 use crate::position::Position;
 use crate::time::{Timestamp, UnixTime};
 
+pub mod publishes;
 pub mod record;
 #[cfg(test)]
 mod tests;

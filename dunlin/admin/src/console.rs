@@ -293,7 +293,7 @@ async fn locate(admin: &Admin, key: &ChannelKey, wanted: Wanted) -> Result<Locat
 }
 
 /// Searches the channels to which a backend publishes if it has the wrong prefix. They only add advice,
-/// so one that cannot be read is left out.
+/// so the answer does not wait long for them.
 async fn locate_elsewhere(
     admin: &Admin,
     key: &ChannelKey,
@@ -303,11 +303,13 @@ async fn locate_elsewhere(
         return Vec::new();
     }
     let searches = prefixed_names(key).into_iter().map(|other| async move {
-        let located = locate(admin, &other, wanted).await.ok()?;
-        Some((other.channel, located))
+        let located = match tokio::time::timeout(QUICK, locate(admin, &other, wanted)).await {
+            Ok(result) => result.unwrap_or_else(|(_, why)| Located::Unreadable(why)),
+            Err(_) => Located::Unreadable("no answer in time".into()),
+        };
+        (other.channel, located)
     });
-    let found = futures_util::future::join_all(searches).await;
-    found.into_iter().flatten().collect()
+    futures_util::future::join_all(searches).await
 }
 
 impl Call {

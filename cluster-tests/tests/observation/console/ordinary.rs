@@ -304,11 +304,11 @@ async fn a_similar_name_is_offered() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_publish_without_the_prefix_is_found_from_the_right_name() -> Result<()> {
+async fn a_publish_to_a_wrong_name_is_found_from_the_right_name() -> Result<()> {
     let (server, operator) = start_server().await?;
     let mut client = sign_in(&server, "42").await?;
     subscribe_signed(&mut client, "private-orders").await?;
-    let words = "was published to orders";
+    let words = "was sent to orders";
     publish(&server, "orders", "e", "x").await?;
     operator.explains(ORDERS, "never_published", words).await?;
     publish(&server, "private-orders", "e", "x").await?;
@@ -316,7 +316,11 @@ async fn a_publish_without_the_prefix_is_found_from_the_right_name() -> Result<(
     let answer = operator.explanation(ORDERS, "written", "Written").await?;
     assert!(!answer.to_string().contains(words), "{answer}");
     publish(&server, "orders", "e", "x").await?;
-    operator.explains(ORDERS, "written", words).await
+    operator.explains(ORDERS, "written", words).await?;
+    publish(&server, "private-order", "e", "x").await?;
+    operator
+        .explains(ORDERS, "written", "was sent to private-order,")
+        .await
 }
 
 #[tokio::test]

@@ -44,7 +44,8 @@ const SKEW_MS: u64 = 5_000;
 const PUBLISHING_MS: u64 = 7_000;
 /// A trace ends this long after its start.
 const TRACE_MS_MAX: u64 = 15 * 60_000;
-/// For how long a lookup names a gateway that was declared dead.
+/// For how long a gateway that was declared dead may still have clients. One that only cannot send
+/// even delivers what the shared link brings.
 const DEAD_NAMED_MS: u64 = 5 * 60_000;
 
 /// What a process is asked.
@@ -106,6 +107,7 @@ impl Survey {
             (connections.chain(&mut evidence.unidentified)).for_each(Connection::redact);
             // What follows this mark can be the id of a user.
             evidence.similar.retain(|name| !name.contains('#'));
+            evidence.misspelt.retain(|(name, _)| !name.contains('#'));
         }
         self.replies.push((process, evidence));
     }

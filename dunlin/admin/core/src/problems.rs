@@ -72,14 +72,14 @@ impl Problem {
         let concerns = match subjects.first() {
             _ if number > 1 => format!("{} in all", count(number as u64)),
             Some(subject) if (1..=SUBJECT_MAX).contains(&subject.len()) => match names[..] {
-                [process] => format!("{subject} at {process}"),
-                _ => (*subject).to_owned(),
+                [process] => format!("{} at {process}", named(subject)),
+                _ => named(subject),
             },
             _ => format!("at {}", names_or_count(&names, "place")),
         };
         let line = |((subject, cause), processes): (&(&str, &str), &Vec<&str>)| match *subject {
             "" => format!("At {}: {cause}.", list(processes)),
-            subject => format!("{subject}, at {}: {cause}.", list(processes)),
+            subject => format!("{}, at {}: {cause}.", named(subject), list(processes)),
         };
         let mut lines: Vec<_> = causes.iter().take(NAMED_MAX).map(line).collect();
         let more = causes.len().max(number) - lines.len();
@@ -108,5 +108,13 @@ impl Problem {
     pub(crate) fn sentences(&self) -> String {
         let first = self.lines.first().map_or("", String::as_str);
         format!("{}. {first}", self.summary)
+    }
+}
+
+/// A subject that is a number, such as the app `1`, must not look like a count.
+fn named(subject: &str) -> String {
+    match subject.parse::<u64>() {
+        Ok(_) => format!("id {subject}"),
+        Err(_) => subject.into(),
     }
 }

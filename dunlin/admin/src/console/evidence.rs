@@ -159,6 +159,8 @@ async fn clients(
 ) -> Result<Evidence, Refusal> {
     let mut evidence = connections(recorder, Selection::Of(subject.clone(), only.clone())).await?;
     if let Some(key) = &only {
+        let publishes = recorder.publishes().of(&key.app);
+        evidence.add_publishes(key, publishes);
         if matches!(subject, Subject::User(..)) {
             let (listed, further) = subscribers(recorder, key, true, UNIDENTIFIED_MAX).await?;
             (evidence.unidentified, evidence.has_more_unidentified) = (listed, further > 0);

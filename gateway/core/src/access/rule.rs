@@ -50,7 +50,7 @@ pub enum Rule {
     #[error("this channel has no history; its namespace has history_publications = 0")]
     NoHistory,
     #[error(
-        "this channel has no list of members; it needs the prefix presence-, or see presence in its namespace"
+        "this channel has no list of members; either its name lacks the prefix presence-, or presence in its namespace turns the list off"
     )]
     NoMembers,
     #[error("client events are disabled for this app; see its client_events, or --client-events")]

@@ -1,5 +1,6 @@
 //! What one process replies about clients, and which parts of its record belong into that.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -56,6 +57,9 @@ pub struct Evidence {
     /// Channels with subscribers that the operator may have meant.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub similar: Vec<Arc<str>>,
+    /// Channels with a similar name to which this gateway has sent a message, with the last time.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub misspelt: Vec<(Arc<str>, u64)>,
     /// Of the user in question, if its app is revocable.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restrictions: Option<Restrictions>,
@@ -116,20 +120,45 @@ impl Evidence {
 
     /// Keeps the names that the operator may have meant instead of `key`.
     pub fn add_similar<'a>(&mut self, key: &ChannelKey, names: impl Iterator<Item = &'a Arc<str>>) {
-        // All timelines of Mastodon are alike, and named after accounts.
-        if key.app == proto::mastodon::app() {
-            return;
-        }
-        let (asked, wanted) = (key.channel.as_str(), plain(key.channel.as_str()));
-        for name in names.filter(|name| ***name != *asked) {
-            let typos = strsim::damerau_levenshtein(&plain(name), &wanted);
-            // Another number is another user or order, and no typo.
-            let is_similar = typos <= (wanted.len() / 4).min(2) && digits(name).eq(digits(asked));
-            if is_similar && self.similar.len() < SIMILAR_MAX && !self.similar.contains(name) {
+        for name in names.filter(|name| is_similar(key, name)) {
+            if self.similar.len() < SIMILAR_MAX && !self.similar.contains(name) {
                 self.similar.push(Arc::clone(name));
             }
         }
     }
+
+    /// Keeps the latest publishes that a backend may have meant for `key`.
+    pub fn add_publishes(&mut self, key: &ChannelKey, mut all: Vec<(ChannelName, u64)>) {
+        all.sort_by_key(|(_, at)| Reverse(*at));
+        let misspelt = all.into_iter().filter(|(name, _)| {
+            !are_siblings(key.channel.as_str(), name.as_str()) && is_similar(key, name.as_str())
+        });
+        let latest = misspelt.take(SIMILAR_MAX);
+        self.misspelt = latest.map(|(name, at)| (name.into(), at)).collect();
+    }
+}
+
+/// Whether a name differs from that of `key` only by typing errors.
+fn is_similar(key: &ChannelKey, name: &str) -> bool {
+    let asked = key.channel.as_str();
+    // Another number is another user or order. All timelines of Mastodon are named after accounts.
+    if name == asked || !digits(name).eq(digits(asked)) || key.app == proto::mastodon::app() {
+        return false;
+    }
+    let (name, asked) = (plain(name), plain(asked));
+    let typos_max = (asked.len() / 4).min(2);
+    name.chars().count().abs_diff(asked.chars().count()) <= typos_max
+        && strsim::damerau_levenshtein(&name, &asked) <= typos_max
+}
+
+/// Whether two names have several words, and end in different ones. That word is usually an id, as in
+/// `user.fay` and `user.kay`.
+fn are_siblings(this: &str, other: &str) -> bool {
+    let last_word = |name| {
+        let (_, word) = without_prefix(name).rsplit_once(|c: char| !c.is_alphanumeric())?;
+        Some(word.to_lowercase())
+    };
+    matches!((last_word(this), last_word(other)), (Some(this), Some(other)) if this != other)
 }
 
 /// The channels whose names differ from this one only in the prefix of their kind.

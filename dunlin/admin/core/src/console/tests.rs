@@ -311,6 +311,55 @@ fn a_message_under_another_prefix_is_named_if_it_fits_better() {
 }
 
 #[test]
+fn a_misspelt_name_is_named_but_not_the_channel_of_another_user() {
+    for (asked, published, is_named) in [
+        ("private-user.fay", "private-users.fay", true),
+        ("private-user.fay", "User-Fay", true),
+        ("orders", "order", true),
+        ("private-user.fay", "private-user.kay", false),
+        ("order-17.items", "order-18.items", false),
+        ("orders", "orders", false),
+    ] {
+        let mut case = case(Some(span(4, 5, 5)), vec![]);
+        case.key.channel = asked.parse().unwrap();
+        let publishes = vec![(published.parse().unwrap(), AT + 1)];
+        case.survey.replies[0].1.add_publishes(&case.key, publishes);
+        let notes = case.explain().notes.concat();
+        assert_eq!(notes.contains(published), is_named, "{published}: {notes}");
+    }
+}
+
+#[test]
+fn a_prefix_that_could_not_be_searched_is_named() {
+    let mut case = case(Some(span(4, 5, 5)), vec![]);
+    let unread = Located::Unreadable("late".into());
+    case.elsewhere = vec![("private-news".parse().unwrap(), unread)];
+    let notes = case.explain().notes.concat();
+    assert!(notes.contains("private-news instead could not be checked"));
+}
+
+#[test]
+fn a_gateway_that_was_declared_dead_may_have_clients_for_five_minutes() {
+    for (before_ms, expected) in [(300_000, Unknown), (300_001, NotConnected)] {
+        let mut case = case(None, vec![]);
+        case.journal.push(Entry {
+            at: UnixTime((AT - before_ms) * 1_000),
+            what: EventDetails::GatewayGone("g2".parse().unwrap()),
+        });
+        assert_eq!(case.explain().verdict, expected);
+    }
+}
+
+#[test]
+fn a_client_with_an_expired_token_is_advised_to_renew_it() {
+    for (reason, is_advised) in [("expired_token", true), ("bad_signature", false)] {
+        let refusal = event(Kind::Refusal, reason, AT - 1, vec![]);
+        let next = case(Some(vec![]), vec![refusal]).explain().next;
+        assert_eq!(next.contains("new token"), is_advised, "{next}");
+    }
+}
+
+#[test]
 fn a_write_names_a_connection_that_has_left_and_not_returned() {
     // The open connection has begun 100 ms before the message.
     for (closed_at, is_named) in [(AT - 50, true), (AT - 150, false)] {

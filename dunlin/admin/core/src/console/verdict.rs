@@ -172,15 +172,12 @@ impl Case {
                 within / 1_000
             ),
         };
-        let is_by_time = matches!(self.wanted, Wanted::Nearest { .. });
-        let silent = self.survey.unanswered.first();
-        let unchecked = silent.map(|one| format!("the clock of {} could not be checked", one.name));
-        let of_clocks = self
-            .doubt_about_clocks()
-            .or(unchecked)
-            .filter(|_| is_by_time);
+        let of_clocks = self.doubt_about_times(!may_be_earlier);
         let of_history = self.doubt_about_history().filter(|_| may_be_earlier);
         match of_clocks.as_deref().or(of_history) {
+            Some(doubt) if matches!(self.wanted, Wanted::Position(..)) => {
+                Verdict::Unknown.because(format!("{reason}, but {doubt}"))
+            }
             Some(doubt) => Verdict::Unknown.because(format!(
                 "the history of {channel} has no such message, but {doubt}"
             )),

@@ -187,6 +187,6 @@ pub(super) fn all_refused(seen: &ClusterView<'_>) -> Option<Answer> {
         .values()
         .filter_map(|heard| Some(&*heard.fresh()?.requests));
     let (app, cause) = outcomes::all_refused_in(gateways).pop_first()?;
-    let answer = Answer::new(State::Bad, "No", format!("In the app {app}, {cause}."));
+    let answer = Answer::new(State::Bad, "No", format!("In the app \"{app}\", {cause}."));
     Some(answer.step("`dunlin inspect errors` has the reasons."))
 }

@@ -97,7 +97,9 @@ pub(super) fn list(ListOptions { prefix, app, pages }: &ListOptions) -> Result<(
         .sort_by(|this, other| this.name.cmp(&other.name));
     let mut table = Table::new(&["channel", "users", "subscribers"]);
     for channel in &found.channels {
-        table.row([&channel.name, &channel.users, &word(&channel.subscribers)]);
+        // A channel without members does not know its users.
+        let users = word(&Some(channel.users).filter(|users| *users > 0));
+        table.row([&channel.name, &users, &word(&channel.subscribers)]);
     }
     note_unless_complete(found.complete);
     show(&pages.at, &found, |_| {

@@ -3,7 +3,6 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use proto::channel::ChannelName;
 use proto::console::Subject;
 
 use super::{Case, Evidence, Finding, RECENT_MS, cause};
@@ -46,8 +45,9 @@ impl Case {
         }
         notes.extend(self.misdirected(similar).map(|(name, at)| {
             let ago = length(self.now.saturating_sub(at) / 1_000);
-            format!("A message was published to {name}, another channel, {ago} ago.")
+            format!("A message was sent to {name}, another channel, {ago} ago.")
         }));
+        notes.extend(self.note_on_unsearched());
         notes.extend(self.note_on_other_connection(finding));
         notes.extend(self.note_on_unidentified(finding));
         notes.extend(self.note_on_time());
@@ -90,9 +90,9 @@ impl Case {
             .collect()
     }
 
-    /// The channel with another prefix whose message fits the question better, and the time of that
+    /// The channel with a similar name whose message fits the question better, and the time of that
     /// message. `similar`: the channels that clients are known to use.
-    fn misdirected(&self, similar: &[String]) -> Option<(&ChannelName, u64)> {
+    fn misdirected(&self, similar: &[String]) -> Option<(&str, u64)> {
         let time = |located: &Located| match located {
             Located::Possible(Target { at, event, .. }) => at.filter(|_| event.is_some()),
             _ => None,
@@ -101,12 +101,35 @@ impl Case {
             Wanted::Nearest { at, .. } => found.abs_diff(at),
             _ => u64::MAX - found,
         };
-        let own = time(&self.located).map(distance);
-        (self.elsewhere.iter())
-            .filter(|(name, _)| !similar.iter().any(|used| used == name.as_str()))
-            .filter_map(|(name, located)| Some((name, time(located)?)))
+        let is_meant = |found: u64| match self.wanted {
+            Wanted::Latest => true,
+            Wanted::Nearest { at, within } => found.abs_diff(at) <= within,
+            Wanted::Position(..) => false,
+        };
+        let own = match (&self.located, self.wanted) {
+            (Located::Possible(target), Wanted::Latest) => target.at,
+            (located, _) => time(located),
+        };
+        let prefixed = (self.elsewhere.iter())
+            .filter_map(|(name, located)| Some((name.as_str(), time(located)?)));
+        let misspelt = self.replies().flat_map(|evidence| &evidence.misspelt);
+        prefixed
+            .chain(misspelt.map(|(name, at)| (&**name, *at)))
+            .filter(|(name, at)| is_meant(*at) && !similar.iter().any(|used| used == name))
             .min_by_key(|(_, at)| distance(*at))
-            .filter(|(_, at)| own.is_none_or(|own| distance(*at) < own))
+            .filter(|(_, at)| own.is_none_or(|own| distance(*at) < distance(own)))
+    }
+
+    fn note_on_unsearched(&self) -> Option<String> {
+        if matches!(self.located, Located::Unreadable(_)) {
+            return None;
+        }
+        self.elsewhere.iter().find_map(|other| match other {
+            (name, Located::Unreadable(why)) => Some(format!(
+                "Whether the message went to {name} instead could not be checked ({why})."
+            )),
+            _ => None,
+        })
     }
 
     /// The message was written to the user, but another connection was not there for it.
@@ -209,7 +232,7 @@ impl Case {
                 if let Some((name, _)) = self.misdirected(similar) =>
             {
                 format!(
-                    "If you mean the message to {name}, let the backend publish to {channel}, with the whole name. Otherwise: {}",
+                    "If you mean the message to {name}, let the backend publish to {channel}, with exactly this name. Otherwise: {}",
                     usual_step(verdict)
                 )
             }
@@ -246,6 +269,17 @@ impl Case {
         let mut restrictions = self.replies().filter_map(|it| it.restrictions);
         if restrictions.any(|it| it.blocked_until > Some(self.now / 1_000)) {
             return Some("If the user should not be blocked, run `dunlin revoke USER --unblock`.");
+        }
+        let causes = self
+            .events()
+            .filter(|event| event.is_error() && event.kind != Kind::Gap);
+        let last =
+            (causes.filter(|event| Some(event.at) <= target.at)).max_by_key(|event| event.at);
+        let reason = last.and_then(|event| event.reason.as_deref());
+        if verdict != Verdict::NotConnected && matches!(reason, Some("expired" | "expired_token")) {
+            return Some(
+                "Let the client fetch a new token before its token expires, and check that the backend issues one. A client that resumes gets what was published meanwhile.",
+            );
         }
         let gap = self.events().find(|event| {
             event.kind == Kind::Gap && event.is_in(&self.key) && Some(event.at) >= target.at

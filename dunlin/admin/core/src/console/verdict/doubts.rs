@@ -7,8 +7,8 @@ use proto::inspection::EventKind;
 
 use super::Case;
 use crate::api::console::{Kind, Verdict};
-use crate::console::SKEW_MS;
 use crate::console::search::Wanted;
+use crate::console::{DEAD_NAMED_MS, SKEW_MS};
 use crate::journal::{ENTRIES_MAX, Entry, EventDetails, GatewayEvent, NOTICED_MAX};
 use crate::words::{length, list};
 
@@ -16,8 +16,6 @@ use crate::words::{length, list};
 const JOURNAL_MS: u64 = 60 * 60_000;
 /// For how long a gateway may still have clients after it was asked to stop.
 const DRAIN_MS: u64 = 5 * 60_000;
-/// For how long a gateway that still receives may deliver after it was declared dead.
-const UNAWARE_MS: u64 = 5_000;
 const TOO_OLD: &str = "that was more than an hour ago, and the evidence is not complete any more";
 
 impl Case {
@@ -31,6 +29,20 @@ impl Case {
             let ahead = length((fast_at - slow_at) / 1_000);
             format!("the clock of {fast} is {ahead} ahead of that of {slow}")
         })
+    }
+
+    /// Why the times in the history may hide a message of the wanted time. `has_older`: the search has
+    /// relied on a message that seems older, which a gateway with a slow clock may have accepted later.
+    pub(super) fn doubt_about_times(&self, has_older: bool) -> Option<String> {
+        let Wanted::Nearest { at, within } = self.wanted else {
+            return None;
+        };
+        let silent = self.survey.unanswered.first().map(|one| one.name.as_str());
+        let ended = (self.ended_gateway(at.saturating_sub(within)))
+            .filter(|_| has_older && !self.has_one_clock);
+        let unchecked = silent.or(ended.map(Entry::subject));
+        (self.doubt_about_clocks())
+            .or_else(|| Some(format!("the clock of {} could not be checked", unchecked?)))
     }
 
     /// Why the channel may have had messages before its present state.
@@ -164,6 +176,30 @@ impl Case {
         last.into_keys().next()
     }
 
+    /// The end of a gateway that may have had clients since a time.
+    fn ended_gateway(&self, since: u64) -> Option<&Entry> {
+        self.journal.iter().find(|entry| {
+            let lasts = match &entry.what {
+                EventDetails::Gateway {
+                    event: GatewayEvent::Stopped,
+                    ..
+                } => DRAIN_MS,
+                EventDetails::Gateway {
+                    event: GatewayEvent::Failed,
+                    ..
+                }
+                | EventDetails::GatewayGone(_) => DEAD_NAMED_MS,
+                _ => return false,
+            };
+            let mut running = self
+                .survey
+                .replies
+                .iter()
+                .filter(|(_, evidence)| evidence.started_at <= since);
+            entry.at.millis() + lasts >= since && running.all(|(name, _)| name != entry.subject())
+        })
+    }
+
     fn missing_gateway(&self, since: u64) -> Option<String> {
         let replies = &self.survey.replies;
         let silent: Vec<_> = self
@@ -189,25 +225,12 @@ impl Case {
                 "gateway {name} has started after that time, and has no earlier record"
             ));
         }
-        let ended = self.journal.iter().find(|entry| {
-            let lasts = match &entry.what {
-                EventDetails::Gateway {
-                    event: GatewayEvent::Stopped,
-                    ..
-                } => DRAIN_MS,
-                EventDetails::Gateway {
-                    event: GatewayEvent::Failed,
-                    ..
-                }
-                | EventDetails::GatewayGone(_) => UNAWARE_MS,
-                _ => return false,
-            };
-            let mut running = replies
-                .iter()
-                .filter(|(_, evidence)| evidence.started_at <= since);
-            entry.at.millis() + lasts >= since && running.all(|(name, _)| name != entry.subject())
-        });
-        match ended {
+        match self.ended_gateway(since) {
+            Some(entry) if entry.at.millis() < since => Some(format!(
+                "gateway {} left the cluster {} before that time, and may still have had clients",
+                entry.subject(),
+                length((since - entry.at.millis()) / 1_000)
+            )),
             Some(entry) => Some(format!(
                 "gateway {} has ended, and its record does not exist any more",
                 entry.subject()

@@ -61,6 +61,17 @@ fn serving_needs_a_ready_gateway_with_room() {
 }
 
 #[test]
+fn a_numeric_app_does_not_look_like_a_count() {
+    let mut world = World::new(3, 2);
+    let refused = condition("Requests are refused", Impact::Risk, Depth::Cause, &["1"]);
+    world.gateway("g1").conditions = vec![refused];
+    assert_eq!(
+        world.headline(),
+        "Requests are refused (id 1 at g1). Mend it."
+    );
+}
+
+#[test]
 fn causes_precede_symptoms_and_risks_only_need_attention() {
     let mut world = World::new(3, 2);
     let expires = condition("A certificate expires", Impact::Risk, Depth::Cause, &[""]);
