@@ -293,11 +293,19 @@ async fn a_node_that_loses_the_bus_gives_away_its_shards() -> Result<()> {
     cluster.add_all().await?;
     cluster.ready().await;
     let verify = Verify::start(&cluster, Load::of_this_run(), &[]).await?;
-    let owned = async || {
-        let owned = metric_at(&cluster.node("n2").admin, "dunlin_shards_owned", &[]);
-        owned.await.ok()
-    };
-    for _ in 0..times(1) {
+    for time in 1..=times(1) {
+        if time > 1 {
+            // The same process would wait four times as long for its shards after each loss.
+            let mut node = cluster.nodes.remove("n2").context("it runs")?;
+            node.terminate().await?;
+            cluster.add_node("n2", &[]).await?;
+            cluster.ready().await;
+            cluster.protected().await;
+        }
+        let owned = async || {
+            let owned = metric_at(&cluster.node("n2").admin, "dunlin_shards_owned", &[]);
+            owned.await.ok()
+        };
         proxy.stall(Direction::Both);
         let stalled = Instant::now();
         eventually("the node has given away all its shards", async || {
