@@ -83,6 +83,25 @@ async fn status_explains_gaps_with_a_crash_of_the_server() -> Result<()> {
 }
 
 #[tokio::test]
+async fn a_crash_of_a_durable_server_leaves_no_doubt_about_its_history() -> Result<()> {
+    let place = Single::new()?;
+    let start = async || {
+        let mut command = place.command("")?;
+        command.arg("--durable");
+        Dev::start_command(command).await
+    };
+    let mut server = start().await?;
+    status_says(&server.admin, &["last restart of this server is not known"]).await;
+    server.kill().await?;
+    let server = start().await?;
+    status_says(&server.admin, &["after an unplanned stop"]).await;
+    let explain = "explain?app=app-id&channel=room&connection=1.2";
+    let certain = json!({ "verdict": "never_published" });
+    Operator::at(&server.admin).sees(explain, certain).await?;
+    Ok(())
+}
+
+#[tokio::test]
 async fn clients_leave_files_for_the_log_and_for_status() -> Result<()> {
     let place = Single::new()?;
     let mut command = place.command("")?;

@@ -4,7 +4,6 @@
 pub(super) mod evidence;
 
 use std::collections::BTreeSet;
-use std::sync::atomic::Ordering;
 
 use admin_core::api::console::{Clients, Errors, Explanation, Trace, Unanswered};
 use admin_core::api::subscribers::{ChannelPart, Subscribers};
@@ -270,6 +269,7 @@ async fn explain(call: Call) -> Result<Explanation, Refusal> {
     let survey = call.clients(&subject, Some(key.clone())).await?;
     let journal = admin.with_view(|seen| seen.journal.to_vec()).await;
     let now = UnixTime::now().millis();
+    let has_crashed = admin.errands.sources.may_have_lost(&key);
     Ok(Case {
         now,
         subject,
@@ -280,7 +280,7 @@ async fn explain(call: Call) -> Result<Explanation, Refusal> {
         survey,
         journal,
         has_one_clock: matches!(admin.role, Role::Dev | Role::Server),
-        has_crashed: admin.errands.sources.has_crashed.load(Ordering::Relaxed),
+        has_crashed,
     }
     .explain())
 }

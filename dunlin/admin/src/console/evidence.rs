@@ -1,7 +1,7 @@
 //! The reply of this process to an inquiry.
 
 use std::ops::ControlFlow;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use admin_core::api::subscribers::ChannelPart;
@@ -21,6 +21,7 @@ use proto::inspection::{Answer, Question};
 use proto::message::{QueryAnswer, QueryKind};
 use proto::namespace::Namespaces;
 use proto::time::UnixTime;
+use proto_bus::conditions::{self, of_nodes};
 use serde_json::json;
 
 use crate::channels::owners::Owners;
@@ -47,6 +48,17 @@ impl Sources {
             self.node
                 .get_or_init(|| (Arc::clone(&part.metrics), part.namespaces.clone()));
         }
+    }
+
+    /// Whether a crash of this server may have lost a channel. Only a log of all replicated channels
+    /// keeps the positions of those without history.
+    pub(crate) fn may_have_lost(&self, key: &ChannelKey) -> bool {
+        let is_logged = self.node.get().is_some_and(|(_, namespaces)| {
+            namespaces.rules(key).is_durable && namespaces.are_replicated_channels_durable()
+        });
+        let is_truncated =
+            (conditions::current().iter()).any(|it| it.name == of_nodes::LOG_TRUNCATED.name);
+        self.has_crashed.load(Ordering::Relaxed) && (!is_logged || is_truncated)
     }
 
     pub(crate) fn recorder(&self) -> Result<&Recorder, Refusal> {
@@ -160,7 +172,7 @@ async fn clients(
     let mut evidence = connections(recorder, Selection::Of(subject.clone(), only.clone())).await?;
     if let Some(key) = &only {
         let publishes = recorder.publishes().of(&key.app);
-        evidence.add_publishes(key, publishes);
+        evidence.add_publishes(&subject, key, publishes);
         if matches!(subject, Subject::User(..)) {
             let (listed, further) = subscribers(recorder, key, true, UNIDENTIFIED_MAX).await?;
             (evidence.unidentified, evidence.has_more_unidentified) = (listed, further > 0);

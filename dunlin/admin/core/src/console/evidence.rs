@@ -22,6 +22,8 @@ const ACCESS_MAX: usize = 3;
 /// Most refused publishes to the channel, and most whose channel is not known.
 const PUBLISHES_MAX: usize = 8;
 const SIMILAR_MAX: usize = 3;
+/// What programs write for an id that they lack.
+const MISSING_IDS: [&str; 4] = ["", "undefined", "null", "None"];
 const PREFIXED: [ChannelKind; 2] = [ChannelKind::Private, ChannelKind::Presence];
 
 /// The reply of one process. Version 0.2.0 has the members up to `is_first`.
@@ -128,10 +130,29 @@ impl Evidence {
     }
 
     /// Keeps the latest publishes that a backend may have meant for `key`.
-    pub fn add_publishes(&mut self, key: &ChannelKey, mut all: Vec<(ChannelName, u64)>) {
+    pub fn add_publishes(
+        &mut self,
+        subject: &Subject,
+        key: &ChannelKey,
+        mut all: Vec<(ChannelName, u64)>,
+    ) {
         all.sort_by_key(|(_, at)| Reverse(*at));
+        let asked = key.channel.as_str();
+        let personal = match subject {
+            Subject::User(_, user) => (asked.strip_suffix(&**user))
+                .filter(|stem| !stem.ends_with(char::is_alphanumeric))
+                .map(|stem| (stem, user)),
+            _ => None,
+        };
         let misspelt = all.into_iter().filter(|(name, _)| {
-            !are_siblings(key.channel.as_str(), name.as_str()) && is_similar(key, name.as_str())
+            let name = name.as_str();
+            match personal.and_then(|(stem, user)| Some((name.strip_prefix(stem)?, user))) {
+                // Any other id is that of another user.
+                Some((id, user)) => {
+                    name != asked && (MISSING_IDS.contains(&id) || plain(id) == plain(user))
+                }
+                None => is_similar(key, name),
+            }
         });
         let latest = misspelt.take(SIMILAR_MAX);
         self.misspelt = latest.map(|(name, at)| (name.into(), at)).collect();
@@ -149,16 +170,6 @@ fn is_similar(key: &ChannelKey, name: &str) -> bool {
     let typos_max = (asked.len() / 4).min(2);
     name.chars().count().abs_diff(asked.chars().count()) <= typos_max
         && strsim::damerau_levenshtein(&name, &asked) <= typos_max
-}
-
-/// Whether two names have several words, and end in different ones. That word is usually an id, as in
-/// `user.fay` and `user.kay`.
-fn are_siblings(this: &str, other: &str) -> bool {
-    let last_word = |name| {
-        let (_, word) = without_prefix(name).rsplit_once(|c: char| !c.is_alphanumeric())?;
-        Some(word.to_lowercase())
-    };
-    matches!((last_word(this), last_word(other)), (Some(this), Some(other)) if this != other)
 }
 
 /// The channels whose names differ from this one only in the prefix of their kind.
@@ -186,7 +197,10 @@ fn without_prefix(name: &str) -> &str {
 
 /// A name without its prefix, its case and its punctuation.
 fn plain(name: &str) -> String {
-    let letters = without_prefix(name).chars().filter(|c| c.is_alphanumeric());
+    // Laravel adds a prefix also to a name that has one.
+    let letters = without_prefix(without_prefix(name))
+        .chars()
+        .filter(|c| c.is_alphanumeric());
     letters.flat_map(char::to_lowercase).collect()
 }
 

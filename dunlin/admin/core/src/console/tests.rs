@@ -14,6 +14,8 @@ use crate::api::console::Verdict::{self, *};
 use crate::api::console::{Event, Kind, Operation, Subscription};
 use crate::journal::{Entry, EventDetails};
 
+mod advice;
+
 /// The time of message 5, which each case asks for.
 const AT: u64 = 10_000_000;
 
@@ -282,141 +284,6 @@ fn a_client_that_could_not_resume_is_not_advised_to() {
         blocked_until: Some(AT / 1_000 + 60),
     });
     assert!(banned.explain().next.contains("--unblock"));
-}
-
-#[test]
-fn a_message_under_another_prefix_is_named_if_it_fits_better() {
-    let around = |at| Wanted::Nearest { at, within: 60_000 };
-    for (wanted, at, is_named) in [
-        (Wanted::Latest, AT + 1, true),
-        (Wanted::Latest, AT - 1, false),
-        (around(AT - 50), AT - 40, true),
-        (around(AT - 50), AT + 40, false),
-    ] {
-        let other = Located::Possible(Target {
-            at: Some(at),
-            event: Some("e".into()),
-            ..Target::default()
-        });
-        let answer = Case {
-            wanted,
-            elsewhere: vec![("private-news".parse().unwrap(), other)],
-            ..case(Some(span(4, 5, 5)), vec![])
-        }
-        .explain();
-        assert_eq!(answer.verdict, Written);
-        assert_eq!(answer.next.contains("private-news"), is_named, "{answer:?}");
-        assert_eq!(answer.notes.concat().contains("private-news"), is_named);
-    }
-}
-
-#[test]
-fn a_misspelt_name_is_named_but_not_the_channel_of_another_user() {
-    for (asked, published, is_named) in [
-        ("private-user.fay", "private-users.fay", true),
-        ("private-user.fay", "User-Fay", true),
-        ("orders", "order", true),
-        ("private-user.fay", "private-user.kay", false),
-        ("order-17.items", "order-18.items", false),
-        ("orders", "orders", false),
-    ] {
-        let mut case = case(Some(span(4, 5, 5)), vec![]);
-        case.key.channel = asked.parse().unwrap();
-        let publishes = vec![(published.parse().unwrap(), AT + 1)];
-        case.survey.replies[0].1.add_publishes(&case.key, publishes);
-        let notes = case.explain().notes.concat();
-        assert_eq!(notes.contains(published), is_named, "{published}: {notes}");
-    }
-}
-
-#[test]
-fn a_prefix_that_could_not_be_searched_is_named() {
-    let mut case = case(Some(span(4, 5, 5)), vec![]);
-    let unread = Located::Unreadable("late".into());
-    case.elsewhere = vec![("private-news".parse().unwrap(), unread)];
-    let notes = case.explain().notes.concat();
-    assert!(notes.contains("private-news instead could not be checked"));
-}
-
-#[test]
-fn a_gateway_that_was_declared_dead_may_have_clients_for_five_minutes() {
-    for (before_ms, expected) in [(300_000, Unknown), (300_001, NotConnected)] {
-        let mut case = case(None, vec![]);
-        case.journal.push(Entry {
-            at: UnixTime((AT - before_ms) * 1_000),
-            what: EventDetails::GatewayGone("g2".parse().unwrap()),
-        });
-        assert_eq!(case.explain().verdict, expected);
-    }
-}
-
-#[test]
-fn a_client_with_an_expired_token_is_advised_to_renew_it() {
-    for (reason, is_advised) in [("expired_token", true), ("bad_signature", false)] {
-        let refusal = event(Kind::Refusal, reason, AT - 1, vec![]);
-        let next = case(Some(vec![]), vec![refusal]).explain().next;
-        assert_eq!(next.contains("new token"), is_advised, "{next}");
-    }
-}
-
-#[test]
-fn a_write_names_a_connection_that_has_left_and_not_returned() {
-    // The open connection has begun 100 ms before the message.
-    for (closed_at, is_named) in [(AT - 50, true), (AT - 150, false)] {
-        let close = Event {
-            connection: "1.3".parse().ok(),
-            opened_at: Some(AT - 900),
-            ..event(Kind::Close, "client_closed", closed_at, span(0, 4, 4))
-        };
-        let answer = case(Some(span(4, 5, 5)), vec![close]).explain();
-        assert_eq!(answer.verdict, Written);
-        assert_eq!(answer.notes.concat().contains("Connection 1.3"), is_named);
-    }
-}
-
-#[test]
-fn a_write_names_a_second_connection_that_came_too_late() {
-    let gap = Event {
-        connection: "1.3".parse().ok(),
-        process: "g1".into(),
-        previous: Some(at(4)),
-        position: Some(at(5)),
-        ..event(Kind::Gap, "expired", AT + 9, vec![])
-    };
-    for (can_resume, events, said) in [
-        (true, vec![gap], Some("Written to 1 of 2 connections")),
-        (false, vec![], Some("1.3 of this user subscribed after")),
-        (true, vec![], None),
-    ] {
-        let mut case = case(Some(span(4, 5, 5)), events);
-        let connections = &mut case.survey.replies[0].1.connections;
-        let mut late = connections[0].clone();
-        (late.id, late.opened_at, late.channels) = ("1.3".into(), AT + 5, span(5, 5, 5));
-        late.channels[0].can_resume = can_resume;
-        connections.push(late);
-        let answer = case.explain();
-        assert_eq!(answer.verdict, Written);
-        assert_eq!(answer.next.contains("did not get it"), said.is_some());
-        let all = answer.sentence + &answer.notes.concat();
-        assert!(all.contains(said.unwrap_or("Written: ")), "{all}");
-    }
-}
-
-#[test]
-fn a_similar_name_is_offered_although_a_crash_may_have_lost_the_message() {
-    let mut case = Case {
-        located: Located::Absent {
-            head: at(0),
-            may_be_earlier: true,
-        },
-        has_crashed: true,
-        ..case(Some(vec![]), vec![])
-    };
-    let evidence = &mut case.survey.replies[0].1;
-    (evidence.started_at, evidence.similar) = (AT, vec!["private-news".into()]);
-    let answer = case.explain();
-    assert_eq!(answer.verdict, Unknown);
-    assert!(answer.next.starts_with("Did you mean private-news?"));
 }
 
 #[test]

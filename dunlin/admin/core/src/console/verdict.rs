@@ -21,6 +21,7 @@ use crate::journal::Entry;
 use crate::words::{counted, length};
 
 mod advice;
+mod caveats;
 mod doubts;
 mod spans;
 
@@ -46,7 +47,7 @@ pub struct Case {
     pub journal: Vec<Entry>,
     /// Whether one process has accepted and delivered all messages.
     pub has_one_clock: bool,
-    /// Whether the last run of this single server has ended in a crash.
+    /// Whether the last run of this single server has ended in a crash that may have lost the channel.
     pub has_crashed: bool,
 }
 

@@ -79,7 +79,11 @@ pub(super) fn missed(seen: &ClusterView<'_>, members: &Members, problems: &[Prob
     };
     all.into_iter().reduce(together).unwrap_or_else(|| {
         let why = "No gap was announced in the last hour, and no client that cannot resume was disconnected.";
-        Answer::new(State::Good, "No", why)
+        let limit = match members.standbys.is_empty() {
+            true => " What clients missed before or during the last restart of this server is not known.",
+            false => "",
+        };
+        Answer::new(State::Good, "No", format!("{why}{limit}"))
     })
 }
 

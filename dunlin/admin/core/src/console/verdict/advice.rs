@@ -47,10 +47,9 @@ impl Case {
             let ago = length(self.now.saturating_sub(at) / 1_000);
             format!("A message was sent to {name}, another channel, {ago} ago.")
         }));
-        notes.extend(self.note_on_unsearched());
         notes.extend(self.note_on_other_connection(finding));
         notes.extend(self.note_on_unidentified(finding));
-        notes.extend(self.note_on_time());
+        notes.extend(self.caveats(finding));
         let mut others = Vec::from_iter(publishes.into_iter().chain(strangers).cloned());
         others.sort_by_key(|event| Reverse(event.at));
         others.truncate(OTHERS_MAX);
@@ -120,18 +119,6 @@ impl Case {
             .filter(|(_, at)| own.is_none_or(|own| distance(*at) < distance(own)))
     }
 
-    fn note_on_unsearched(&self) -> Option<String> {
-        if matches!(self.located, Located::Unreadable(_)) {
-            return None;
-        }
-        self.elsewhere.iter().find_map(|other| match other {
-            (name, Located::Unreadable(why)) => Some(format!(
-                "Whether the message went to {name} instead could not be checked ({why})."
-            )),
-            _ => None,
-        })
-    }
-
     /// The message was written to the user, but another connection was not there for it.
     fn note_on_other_connection(&self, finding: &Finding) -> Option<String> {
         let (Located::Possible(target), Verdict::Written, None) =
@@ -158,19 +145,6 @@ impl Case {
             close.connection?,
             length((at - close.at) / 1_000),
             cause(close)
-        ))
-    }
-
-    fn note_on_time(&self) -> Option<String> {
-        let (Wanted::Nearest { at, .. }, Located::Possible(target)) = (self.wanted, &self.located)
-        else {
-            return None;
-        };
-        let found = target.at.filter(|found| found.abs_diff(at) >= 1_000)?;
-        Some(format!(
-            "This is the nearest message in the history, {} {} that time.",
-            length(found.abs_diff(at) / 1_000),
-            if found < at { "before" } else { "after" }
         ))
     }
 
@@ -236,6 +210,22 @@ impl Case {
                     usual_step(verdict)
                 )
             }
+            (Verdict::NeverPublished, ..)
+                if (self.refused_publishes(finding).iter()).any(|it| it.channel.is_some()) =>
+            {
+                usual_step(Verdict::Refused).into()
+            }
+            (verdict @ (Verdict::Written | Verdict::Unknown), ..)
+                if let Some(name) = self.departed_gateway() =>
+            {
+                format!(
+                    "A connection at {name} has no record, because that gateway has left the cluster; `dunlin status` says how. Such a client gets the message if it resumes. Otherwise: {}",
+                    match verdict {
+                        Verdict::Written => self.step_after_write(finding),
+                        _ => usual_step(verdict).into(),
+                    }
+                )
+            }
             (Verdict::Written, ..) => self.step_after_write(finding),
             (verdict, ..) => (self.special_step(verdict))
                 .unwrap_or_else(|| usual_step(verdict))
@@ -276,7 +266,9 @@ impl Case {
         let last =
             (causes.filter(|event| Some(event.at) <= target.at)).max_by_key(|event| event.at);
         let reason = last.and_then(|event| event.reason.as_deref());
-        if verdict != Verdict::NotConnected && matches!(reason, Some("expired" | "expired_token")) {
+        if verdict != Verdict::NotConnected
+            && matches!(reason, Some("expired" | "expired_token" | "token_expired"))
+        {
             return Some(
                 "Let the client fetch a new token before its token expires, and check that the backend issues one. A client that resumes gets what was published meanwhile.",
             );

@@ -176,9 +176,9 @@ impl Case {
         last.into_keys().next()
     }
 
-    /// The end of a gateway that may have had clients since a time.
-    fn ended_gateway(&self, since: u64) -> Option<&Entry> {
-        self.journal.iter().find(|entry| {
+    /// The latest end of a gateway that may have had clients since a time.
+    pub(super) fn ended_gateway(&self, since: u64) -> Option<&Entry> {
+        self.journal.iter().rfind(|entry| {
             let lasts = match &entry.what {
                 EventDetails::Gateway {
                     event: GatewayEvent::Stopped,

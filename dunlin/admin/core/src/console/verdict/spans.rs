@@ -85,8 +85,11 @@ impl Case {
                     "{message} is in a gap of {client} ({})",
                     cause(gap)
                 )),
+                None if !restart.is_empty() => {
+                    unknown(format!("{client} has subscribed after {message}{restart}"))
+                }
                 None => unknown(format!(
-                    "{client} has had a gap or a cached event after {message}, and what was written before is not kept{restart}"
+                    "{client} has had a new epoch, a gap or a cached event after {message}, and what was written before is not kept"
                 )),
             },
             (Place::Written, _) => self.judge_write(span, target, &client, &message),
@@ -187,7 +190,7 @@ impl Case {
                 time(span.end.map_or(self.now, |end| end.at)),
             ),
             _ if target.event.is_none() => format!(
-                "the channel was written to the socket of {client} through {message}, which is not in the history, so it may not have been meant for this client"
+                "{message} was written to the socket of {client}, unless it was not meant for this client; it is not in the history, which would show that"
             ),
             _ => format!(
                 "{message} was written to the socket of {client}, which does not prove that the client has read it"
