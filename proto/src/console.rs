@@ -28,6 +28,9 @@ const DATA_BYTES_MAX: usize = 1_024;
 /// Each signature and token has a word of at least this many characters.
 const CREDENTIAL_CHARS_MIN: usize = 43;
 
+/// The message of a close, if the client has left instead of sending a new token.
+pub const TOKEN_NOT_RENEWED: &str = "it had not renewed its token, which was due";
+
 /// What an operator looks at.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -1,11 +1,15 @@
 //! Clients of event streams, Centrifuge and Mastodon.
 
-use anyhow::Result;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
 use cluster_tests::client::{EventStream, KEY, Pusher, SECRET, get, publish};
+use cluster_tests::lasts;
 use cluster_tests::nats::Folder;
 use cluster_tests::process::Dev;
 use gateway::core::token::sign;
 use proto::app::Secret;
+use proto::console::TOKEN_NOT_RENEWED;
 use proto::time::UnixTime;
 use serde_json::{Value, json};
 
@@ -156,6 +160,35 @@ async fn a_client_of_centrifuge_is_found_by_its_token() -> Result<()> {
     publish(&server, "news", "e", "{}").await?;
     operator
         .explains("user=42&channel=news", "cut_off", "unsubscribed")
+        .await
+}
+
+#[tokio::test]
+async fn a_client_that_leaves_instead_of_renewing_its_token_is_recorded_so() -> Result<()> {
+    let server = Dev::start().await?;
+    let operator = Operator::at(&server.admin);
+    for (user, is_due) in [("7", false), ("42", true)] {
+        let life_s = if is_due { 3 } else { 600 };
+        let claims = json!({ "sub": user, "exp": UnixTime::now().secs() + life_s });
+        let header = json!({ "alg": "HS256" });
+        let token = sign(&Secret::new("token-secret"), &header, &claims);
+        let mut client = Pusher::open(&server, "/connection/websocket").await?;
+        client
+            .send(&json!({ "id": 1, "connect": { "token": token } }))
+            .await?;
+        let ttl = client.frame().await?["connect"]["ttl"].as_u64();
+        if is_due {
+            lasts(Duration::from_secs(ttl.context("no ttl")?)).await;
+        }
+        client.into_socket().close(None).await?;
+        let message = is_due.then_some(TOKEN_NOT_RENEWED);
+        let close = json!({ "events": [{ "kind": "close", "message": message }] });
+        let path = format!("inspect/user?app=app-id&id={user}");
+        operator.sees(&path, close).await?;
+    }
+    publish(&server, "news", "e", "{}").await?;
+    operator
+        .explains("user=42&channel=news", "not_connected", TOKEN_NOT_RENEWED)
         .await
 }
 

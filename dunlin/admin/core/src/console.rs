@@ -19,6 +19,7 @@ use proto::console::Subject;
 use proto::console::record::EXAMPLES_MAX;
 use proto::console::traces::Poll;
 use proto::id::AppId;
+use proto::namespace::Namespaces;
 use serde::{Deserialize, Serialize};
 
 use crate::api::console::{Clients, Connection, Errors, Group, Trace, Unanswered};
@@ -275,6 +276,14 @@ impl FromStr for Cursor {
             _ => Err("expected the cursor of the previous answer"),
         }
     }
+}
+
+/// Whether a server still knows the position of a channel after a crash. Only a log of all replicated
+/// channels keeps the positions of those without history.
+pub fn survives_crash(namespaces: &Namespaces, key: &ChannelKey, is_log_truncated: bool) -> bool {
+    namespaces.rules(key).is_durable
+        && namespaces.are_replicated_channels_durable()
+        && !is_log_truncated
 }
 
 /// Returns the number of rows that it has removed.

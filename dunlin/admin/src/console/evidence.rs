@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use admin_core::api::subscribers::ChannelPart;
 use admin_core::console::search::{Located, Search};
 use admin_core::console::{
-    Evidence, Inquiry, ROWS_MAX, SAMPLE_MAX, UNIDENTIFIED_MAX, prefixed_names,
+    Evidence, Inquiry, ROWS_MAX, SAMPLE_MAX, UNIDENTIFIED_MAX, prefixed_names, survives_crash,
 };
 use admin_core::errand::{Reply, not_understood};
 use admin_core::rules;
@@ -50,15 +50,13 @@ impl Sources {
         }
     }
 
-    /// Whether a crash of this server may have lost a channel. Only a log of all replicated channels
-    /// keeps the positions of those without history.
+    /// Whether a crash of this server may have lost a channel.
     pub(crate) fn may_have_lost(&self, key: &ChannelKey) -> bool {
-        let is_logged = self.node.get().is_some_and(|(_, namespaces)| {
-            namespaces.rules(key).is_durable && namespaces.are_replicated_channels_durable()
-        });
         let is_truncated =
             (conditions::current().iter()).any(|it| it.name == of_nodes::LOG_TRUNCATED.name);
-        self.has_crashed.load(Ordering::Relaxed) && (!is_logged || is_truncated)
+        let survives = (self.node.get())
+            .is_some_and(|(_, namespaces)| survives_crash(namespaces, key, is_truncated));
+        self.has_crashed.load(Ordering::Relaxed) && !survives
     }
 
     pub(crate) fn recorder(&self) -> Result<&Recorder, Refusal> {

@@ -72,6 +72,11 @@ pub trait Session: fmt::Debug + Send {
         None
     }
 
+    /// Whether the client should have sent a new token for its connection by now, for operators.
+    fn awaits_token(&self, _now: Timestamp) -> bool {
+        false
+    }
+
     /// Whether the client would resume each channel in which it has a position.
     fn resumes(&self) -> bool {
         true

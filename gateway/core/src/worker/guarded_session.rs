@@ -108,6 +108,10 @@ impl GuardedSession {
         self.ask(|session| session.expires_at(opened_at))?
     }
 
+    pub(super) fn awaits_token(&self, now: Timestamp) -> bool {
+        self.ask(|session| session.awaits_token(now)) == Some(true)
+    }
+
     pub(super) fn resumes(&self) -> bool {
         self.ask(|session| session.resumes()) == Some(true)
     }

@@ -316,6 +316,50 @@ fn an_empty_history_proves_nothing_after_a_crash() {
 }
 
 #[test]
+fn a_channel_survives_a_crash_only_in_a_whole_log() {
+    for (is_durable, is_log_truncated, survives) in [
+        (true, false, true),
+        (true, true, false),
+        (false, false, false),
+    ] {
+        let namespaces = Namespaces::default().durable_by_default(is_durable);
+        assert_eq!(
+            survives_crash(&namespaces, &key(), is_log_truncated),
+            survives
+        );
+    }
+}
+
+#[test]
+fn a_time_in_the_future_has_no_verdict() {
+    for (ahead_ms, is_named) in [(5_000, false), (7_200_000, true)] {
+        let time = AT + 1_000 + ahead_ms;
+        let absent = Located::Absent {
+            head: at(9),
+            may_be_earlier: false,
+        };
+        let dated = Located::Possible(Target {
+            at: Some(time),
+            ..Target::default()
+        });
+        for located in [absent, dated] {
+            let answer = Case {
+                wanted: Wanted::Nearest {
+                    at: time,
+                    within: 60_000,
+                },
+                located,
+                ..case(None, vec![])
+            }
+            .explain();
+            assert_eq!(answer.verdict == Unknown, is_named, "{answer:?}");
+            assert_eq!(answer.sentence.contains("2 h in the future"), is_named);
+            assert_eq!(answer.next.contains("zone"), is_named);
+        }
+    }
+}
+
+#[test]
 fn the_largest_time_of_a_question_does_not_overflow() {
     let mut subscriptions = span(0, 9, 9);
     subscriptions[0].since = Some(AT);

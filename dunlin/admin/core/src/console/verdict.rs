@@ -138,6 +138,16 @@ impl Case {
     }
 
     fn find(&self) -> Finding {
+        let finding = self.judge_located();
+        match self.time_ahead_ms() {
+            Some(ahead_ms) if finding.verdict != Verdict::Written => Verdict::Unknown.because(
+                format!("that time is {} in the future", length(ahead_ms / 1_000)),
+            ),
+            _ => finding,
+        }
+    }
+
+    fn judge_located(&self) -> Finding {
         match &self.located {
             // An owner listens to a timeline only while it has subscribers.
             Located::Absent { .. } if self.key.app == proto::mastodon::app() => match self.wanted {
@@ -226,7 +236,11 @@ impl Case {
             .filter(|span| self.place(span, target) != Place::Before);
         let since = target.at.or(earlier.map(|span| span.opened_at).min());
         let Some((finding, since)) = finding.zip(since) else {
-            return Verdict::Unknown.because("the message is not in the history any more, and no recorded subscription covers it; add its time to the question");
+            return Verdict::Unknown.because(if self.has_empty_history() {
+                format!("the history of {} is empty, because its messages have expired or it has had none; if you mean a particular message, add its time to the question", self.key.channel)
+            } else {
+                "the message is not in the history any more, and no recorded subscription covers it; add its time to the question".into()
+            });
         };
         match self.doubt_about_clients(since, finding.verdict) {
             Some(doubt) if matches!(finding.verdict, Verdict::Refused | Verdict::CutOff) => {
@@ -402,6 +416,13 @@ impl Case {
         present
             .chain(past)
             .filter(move |(.., opened_at)| *opened_at <= at)
+    }
+
+    /// Whether the search for the latest message has found only a position. Joins, leaves and new
+    /// epochs have positions too.
+    fn has_empty_history(&self) -> bool {
+        let is_undated = matches!(&self.located, Located::Possible(target) if target.at.is_none() && target.event.is_none());
+        self.wanted == Wanted::Latest && is_undated
     }
 
     fn was_open(&self, event: &Event, at: u64) -> bool {

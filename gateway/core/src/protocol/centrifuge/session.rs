@@ -143,6 +143,10 @@ impl Session for Centrifuge {
         subscription.is_some_and(|known| known.filter.is_some())
     }
 
+    fn awaits_token(&self, now: Timestamp) -> bool {
+        matches!(self.expiry, Some(Expiry::ByClient(due, _)) if due <= now)
+    }
+
     fn profile(&self) -> Profile {
         Profile {
             transport: self.form.transport(),

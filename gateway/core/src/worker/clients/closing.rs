@@ -4,7 +4,7 @@
 use std::io;
 use std::sync::Arc;
 
-use proto::console::Event;
+use proto::console::{Event, TOKEN_NOT_RENEWED};
 use proto::outcome::{Operation, Outcome};
 
 use super::{Clients, Departure, Task, Turns};
@@ -206,6 +206,14 @@ impl<S: io::Write> Clients<S> {
         if let Some(client) = self.get(index).filter(|it| it.output.is_suspended) {
             self.observer.dropping = client.output.outbox.publications() as u64;
         }
+        // A library closes its connection itself if the backend refuses a new token.
+        let lacks_token = matches!(label, CLIENT_CLOSED | CLIENT_GONE)
+            && (self.open_mut(index)).is_some_and(|open| open.session.awaits_token(since));
+        let message = if lacks_token {
+            TOKEN_NOT_RENEWED
+        } else {
+            message
+        };
         let ending = self.observe_end(index, label, message);
         self.observer.dropping = 0;
         let (Some(ending), Some(client)) = (ending, self.get_mut(index)) else {

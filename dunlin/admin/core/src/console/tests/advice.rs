@@ -210,3 +210,51 @@ fn a_refused_publish_is_the_next_step() {
         vec![event(Kind::Refusal, "too_large", AT, vec![])];
     assert!(case.explain().next.starts_with("Correct the cause"));
 }
+
+#[test]
+fn a_client_that_left_without_a_new_token_is_told_apart() {
+    for (message, is_advised) in [(proto::console::TOKEN_NOT_RENEWED, true), ("", false)] {
+        let close = event(Kind::Close, "", AT - 1, span(0, 4, 4)).because("client_closed", message);
+        let answer = case(None, vec![close]).explain();
+        assert_eq!(answer.verdict, NotConnected);
+        assert_eq!(answer.sentence.contains("not renewed"), is_advised);
+        assert_eq!(answer.next.contains("no new token"), is_advised);
+    }
+}
+
+#[test]
+fn a_write_names_an_open_connection_without_the_channel() {
+    let end = |kind, reason, at| Event {
+        connection: "1.3".parse().ok(),
+        ..event(kind, reason, at, span(0, 4, 4))
+    };
+    for (is_open, events, is_named) in [
+        (true, vec![], true),
+        (true, vec![end(Kind::Unsubscribe, "", AT - 1)], true),
+        // Its client has come back as the other connection.
+        (false, vec![end(Kind::Close, "client_gone", AT + 1)], false),
+    ] {
+        let mut case = case(Some(span(4, 5, 5)), events);
+        let connections = &mut case.survey.replies[0].1.connections;
+        let mut other = connections[0].clone();
+        (other.id, other.channels) = ("1.3".into(), vec![]);
+        connections.extend(is_open.then_some(other));
+        let answer = case.explain();
+        assert_eq!(answer.verdict, Written);
+        let notes = answer.notes.concat();
+        assert_eq!(notes.contains("1.3 of this user was open"), is_named);
+    }
+}
+
+#[test]
+fn a_position_alone_is_not_called_an_expired_message() {
+    let mut case = case(Some(vec![]), vec![]);
+    case.located = Located::Possible(Target {
+        position: Some(at(1)),
+        ..Target::default()
+    });
+    case.survey.replies[0].1.similar = vec!["private-news".into()];
+    let answer = case.explain();
+    assert!(answer.sentence.contains("or it has had none"), "{answer:?}");
+    assert!(answer.next.starts_with("Did you mean private-news?"));
+}

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use proto::console::Subject;
+use proto::console::{Subject, TOKEN_NOT_RENEWED};
 
 use super::{Case, Evidence, Finding, RECENT_MS, cause};
 use crate::api::console::{Event, Kind, Verdict};
@@ -131,6 +131,12 @@ impl Case {
                 "Connection {connection} of this user subscribed after the message, and does not resume."
             ));
         }
+        if let Some(connection) = self.unsubscribed_connection(target) {
+            return Some(format!(
+                "Connection {connection} of this user was open, but has no recorded subscription to {} at that time.",
+                self.key.channel
+            ));
+        }
         let at = target.at?;
         let was_subscribed =
             |event: &&Event| event.kind == Kind::Close && !event.channels.is_empty();
@@ -185,10 +191,13 @@ impl Case {
     }
 
     fn has_no_message(&self) -> bool {
-        matches!(self.located, Located::Absent { .. })
+        matches!(self.located, Located::Absent { .. }) || self.has_empty_history()
     }
 
     pub(super) fn next_step(&self, finding: &Finding, similar: &[String]) -> String {
+        if finding.verdict == Verdict::Unknown && self.time_ahead_ms().is_some() {
+            return "Check the zone of the time, or give an age such as 5m.".into();
+        }
         let channel = &self.key.channel;
         match (finding.verdict, &finding.unidentified, similar.first()) {
             (_, Some(connection), _) => format!(
@@ -259,6 +268,15 @@ impl Case {
         let mut restrictions = self.replies().filter_map(|it| it.restrictions);
         if restrictions.any(|it| it.blocked_until > Some(self.now / 1_000)) {
             return Some("If the user should not be blocked, run `dunlin revoke USER --unblock`.");
+        }
+        let ends = self.events().filter(|event| event.kind == Kind::Close);
+        let last_end = (ends.filter(|end| Some(end.at) <= target.at)).max_by_key(|end| end.at);
+        if verdict == Verdict::NotConnected
+            && last_end.is_some_and(|end| end.message.as_deref() == Some(TOKEN_NOT_RENEWED))
+        {
+            return Some(
+                "Check why the client got no new token. Its library disconnects if the backend refuses one, as after the end of a login.",
+            );
         }
         let causes = self
             .events()

@@ -7,7 +7,7 @@ use proto::inspection::EventKind;
 
 use super::Case;
 use crate::api::console::{Kind, Verdict};
-use crate::console::search::Wanted;
+use crate::console::search::{Located, Wanted};
 use crate::console::{DEAD_NAMED_MS, SKEW_MS};
 use crate::journal::{ENTRIES_MAX, Entry, EventDetails, GatewayEvent, NOTICED_MAX};
 use crate::words::{length, list};
@@ -29,6 +29,18 @@ impl Case {
             let ahead = length((fast_at - slow_at) / 1_000);
             format!("the clock of {fast} is {ahead} ahead of that of {slow}")
         })
+    }
+
+    /// By how much the time in the question is ahead of the clocks, if no message has that time.
+    pub(super) fn time_ahead_ms(&self) -> Option<u64> {
+        let at = match (&self.located, self.wanted) {
+            (Located::Possible(target), _) if target.event.is_some() => return None,
+            (_, Wanted::Nearest { at, .. }) => at,
+            (Located::Possible(target), Wanted::Position(..)) => target.at?,
+            _ => return None,
+        };
+        let ahead_ms = at.checked_sub(self.now)?;
+        (ahead_ms > SKEW_MS && self.doubt_about_clocks().is_none()).then_some(ahead_ms)
     }
 
     /// Why the times in the history may hide a message of the wanted time. `has_older`: the search has

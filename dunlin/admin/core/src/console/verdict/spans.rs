@@ -149,6 +149,18 @@ impl Case {
             .map(|span| span.connection.clone())
     }
 
+    /// A connection that was open at the time of the message, without a subscription that covers it.
+    pub(super) fn unsubscribed_connection(&self, target: &Target) -> Option<String> {
+        let mut spans = self.spans(|evidence| (&evidence.connections, &evidence.events));
+        spans.retain(|span| match self.place(span, target) {
+            Place::Before => false,
+            Place::After => span.end.is_none_or(|end| end.kind == Kind::Close),
+            _ => true,
+        });
+        let mut open = self.open_at(target.at?).map(|(connection, ..)| connection);
+        open.find(|connection| spans.iter().all(|span| span.connection != *connection))
+    }
+
     /// A further clause, if the gateway of a subscription has started after the message.
     fn later_start(&self, span: &Span<'_>, target: &Target) -> Option<String> {
         let mut replies = self.survey.replies.iter();
@@ -185,7 +197,7 @@ impl Case {
         let time = |at: u64| rfc3339(UnixTime(at / 1_000 * 1_000_000));
         Verdict::Written.because(match (target.position, since) {
             (None, Some(since)) => format!(
-                "{client} was subscribed without a gap from {} to {}, and all messages of that time were written to its socket, unless their publisher excluded it; the history does not have them any more",
+                "the history does not have the message, but {client} was subscribed without a gap from {} to {}; each message for it in that period was written to its socket",
                 time(since),
                 time(span.end.map_or(self.now, |end| end.at)),
             ),
