@@ -139,19 +139,22 @@ impl Evidence {
         all.sort_by_key(|(_, at)| Reverse(*at));
         let asked = key.channel.as_str();
         let personal = match subject {
-            Subject::User(_, user) => (asked.strip_suffix(&**user))
+            Subject::User(_, user) => (without_prefix(asked).strip_suffix(&**user))
                 .filter(|stem| !stem.ends_with(char::is_alphanumeric))
                 .map(|stem| (stem, user)),
             _ => None,
         };
         let misspelt = all.into_iter().filter(|(name, _)| {
             let name = name.as_str();
-            match personal.and_then(|(stem, user)| Some((name.strip_prefix(stem)?, user))) {
-                // Any other id is that of another user.
-                Some((id, user)) => {
+            let Some((stem, user)) = personal else {
+                return is_similar(key, name);
+            };
+            // Any other id is that of another user.
+            match without_prefix(without_prefix(name)).strip_prefix(stem) {
+                Some(id) => {
                     name != asked && (MISSING_IDS.contains(&id) || plain(id) == plain(user))
                 }
-                None => is_similar(key, name),
+                None => plain(name).ends_with(&plain(user)) && is_similar(key, name),
             }
         });
         let latest = misspelt.take(SIMILAR_MAX);

@@ -256,7 +256,7 @@ impl Search {
     }
 }
 
-fn is_for_members(key: &ChannelKey) -> bool {
+pub(super) fn is_for_members(key: &ChannelKey) -> bool {
     matches!(
         key.channel.kind(),
         ChannelKind::Presence | ChannelKind::User

@@ -249,6 +249,12 @@ impl Case {
                     finding.reason
                 ))
             }
+            Some(doubt) if has_own_cause || self.open_at(since).next().is_some() => {
+                Verdict::Unknown.because(format!(
+                    "{doubt}; by the remaining records, {}",
+                    finding.reason
+                ))
+            }
             Some(doubt) => Verdict::Unknown.because(doubt),
             None => finding,
         }

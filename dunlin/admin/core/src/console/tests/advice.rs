@@ -1,5 +1,7 @@
 //! The notes and the next step beside a verdict.
 
+use proto::id::{GatewayRef, Incarnation};
+
 use super::*;
 
 #[test]
@@ -39,6 +41,9 @@ fn a_misspelt_name_is_named_but_not_the_channel_of_another_user() {
         ("private-room.lobby", "private-room.loby", true),
         ("private-user.fay", "private-user.fay", false),
         ("private-user.fay", "private-user.kay", false),
+        ("private-user.fay", "user.kay", false),
+        ("private-user.fay", "private-users.kay", false),
+        ("private-user.fay", "user.fay", true),
         ("order-17.items", "order-18.items", false),
         ("orders", "orders", false),
     ] {
@@ -156,7 +161,7 @@ fn the_latest_departure_of_a_gateway_is_named_also_after_a_write() {
         );
         let next = case.explain().next;
         assert!(
-            next.starts_with("A connection at g3 has no record"),
+            next.starts_with("Gateway g3 left the cluster 6 s ago."),
             "{next}"
         );
     }
@@ -257,4 +262,75 @@ fn a_position_alone_is_not_called_an_expired_message() {
     let answer = case.explain();
     assert!(answer.sentence.contains("or it has had none"), "{answer:?}");
     assert!(answer.next.starts_with("Did you mean private-news?"));
+}
+
+#[test]
+fn a_write_names_the_positions_between_two_subscriptions() {
+    for (from, said) in [(3, None), (4, Some("Position 4 came")), (2, None)] {
+        let close = Event {
+            connection: "1.3".parse().ok(),
+            ..event(Kind::Close, "client_closed", AT - 200, span(0, 3, 3))
+        };
+        let answer = case(Some(span(from, 5, 5)), vec![close]).explain();
+        assert_eq!(answer.verdict, Written);
+        assert_eq!(answer.next.contains("its position"), said.is_some());
+        assert!(answer.notes.concat().contains(said.unwrap_or_default()));
+    }
+}
+
+#[test]
+fn a_later_subscription_has_only_what_follows_its_start() {
+    for (from, expected, words) in [
+        (5, NotConnected, "no connection"),
+        (4, Unknown, "subscribed 6 s after"),
+    ] {
+        let mut subscriptions = span(from, 5, 5);
+        (subscriptions[0].can_resume, subscriptions[0].since) = (true, Some(AT));
+        let time = AT - 6_000;
+        let answer = Case {
+            wanted: Wanted::Nearest {
+                at: time,
+                within: 60_000,
+            },
+            located: Located::Possible(Target {
+                at: Some(time),
+                not_after: Some(at(5)),
+                ..Target::default()
+            }),
+            ..case(Some(subscriptions), vec![])
+        }
+        .explain();
+        assert_eq!(answer.verdict, expected);
+        assert!(answer.sentence.contains(words), "{answer:?}");
+        assert_eq!(answer.next.contains("position"), expected == Unknown);
+    }
+}
+
+#[test]
+fn a_silent_gateway_is_not_said_to_have_ended_and_hides_no_record() {
+    for (end, words) in [
+        (GatewayEvent::Failed, "fallen silent"),
+        (GatewayEvent::Stopped, "has ended"),
+    ] {
+        let close = event(Kind::Close, "client_closed", AT - 1, span(0, 4, 4));
+        let mut case = case(None, vec![close]);
+        case.journal.push(Entry {
+            at: UnixTime((AT + 1) * 1_000),
+            what: EventDetails::Gateway {
+                gateway: GatewayRef {
+                    id: "g2".parse().unwrap(),
+                    incarnation: Incarnation(1),
+                },
+                rebirths: 0,
+                event: end,
+                clients: crate::messages::Clients::default(),
+            },
+        });
+        let answer = case.explain();
+        assert_eq!(answer.verdict, Unknown);
+        assert!(answer.sentence.contains(words), "{answer:?}");
+        assert!(answer.sentence.contains("client_closed"), "{answer:?}");
+        let may_hang = end == GatewayEvent::Failed;
+        assert_eq!(answer.next.contains("only hangs"), may_hang);
+    }
 }

@@ -199,6 +199,8 @@ impl Case {
             return "Check the zone of the time, or give an age such as 5m.".into();
         }
         let channel = &self.key.channel;
+        let has_refused_publish =
+            || (self.refused_publishes(finding).iter()).any(|it| it.channel.is_some());
         match (finding.verdict, &finding.unidentified, similar.first()) {
             (_, Some(connection), _) => format!(
                 "Compare {connection} with the socket id in the user's page. A sign-in, a token or a presence channel gives connections their user."
@@ -219,26 +221,48 @@ impl Case {
                     usual_step(verdict)
                 )
             }
-            (Verdict::NeverPublished, ..)
-                if (self.refused_publishes(finding).iter()).any(|it| it.channel.is_some()) =>
-            {
+            (Verdict::NeverPublished, ..) if has_refused_publish() => {
                 usual_step(Verdict::Refused).into()
             }
-            (verdict @ (Verdict::Written | Verdict::Unknown), ..)
-                if let Some(name) = self.departed_gateway() =>
+            (Verdict::Written | Verdict::Unknown, ..) if has_refused_publish() => format!(
+                "If you mean the refused publish, correct its cause. Otherwise: {}",
+                self.own_step(finding)
+            ),
+            (Verdict::Written | Verdict::Unknown, ..)
+                if let Some(end) = self.departed_gateway() =>
             {
-                format!(
-                    "A connection at {name} has no record, because that gateway has left the cluster; `dunlin status` says how. Such a client gets the message if it resumes. Otherwise: {}",
-                    match verdict {
-                        Verdict::Written => self.step_after_write(finding),
-                        _ => usual_step(verdict).into(),
+                let name = end.subject();
+                let ago = length(self.now.saturating_sub(end.at.millis()) / 1_000);
+                let hangs = match self.may_only_hang(end) {
+                    true => {
+                        " If it only hangs, ask again when it is back: a restart erases its record."
                     }
+                    false => "",
+                };
+                format!(
+                    "Gateway {name} left the cluster {ago} ago.{hangs} If the user was connected there, its client gets the message by resuming. Otherwise: {}",
+                    self.own_step(finding)
                 )
             }
-            (Verdict::Written, ..) => self.step_after_write(finding),
-            (verdict, ..) => (self.special_step(verdict))
-                .unwrap_or_else(|| usual_step(verdict))
-                .into(),
+            _ => self.own_step(finding),
+        }
+    }
+
+    /// The step that follows from the verdict and the user's own records.
+    fn own_step(&self, finding: &Finding) -> String {
+        let usual = usual_step(finding.verdict);
+        match (finding.verdict, &self.located) {
+            (Verdict::Written, _) => self.step_after_write(finding),
+            (Verdict::Unknown, Located::Absent { .. }) => {
+                usual_step(Verdict::NeverPublished).into()
+            }
+            (Verdict::Unknown, Located::Possible(Target { at: None, .. })) => {
+                format!("Ask again with the time of the message. Otherwise: {usual}")
+            }
+            (Verdict::Unknown, Located::Possible(Target { position: None, .. })) => format!(
+                "If the backend has logged the position of the message, ask again with it. Otherwise: {usual}"
+            ),
+            (verdict, _) => self.special_step(verdict).unwrap_or(usual).into(),
         }
     }
 
@@ -248,6 +272,10 @@ impl Case {
         if finding.opening.is_some() || self.note_on_other_connection(finding).is_some() {
             format!(
                 "If you mean the connection that did not get it, correct the cause, and let that client resume or reload its state. Otherwise: {usual}"
+            )
+        } else if self.note_on_skipped(finding).is_some() {
+            format!(
+                "If you mean a message between the subscriptions, ask with its position. Otherwise: {usual}"
             )
         } else if self.wanted == Wanted::Latest {
             format!(
@@ -313,7 +341,7 @@ fn usual_step(verdict: Verdict) -> &'static str {
             "Check why the client was away: `dunlin inspect errors` lists refused tokens and origins. A client that resumes gets what was published meanwhile."
         }
         Verdict::NotSubscribed => {
-            "Check when the client subscribes and unsubscribes, and compare the names of its channels."
+            "Check when the client subscribes and unsubscribes, and whether the backend authorizes the channel. Compare the names of the channels."
         }
         Verdict::Refused => {
             "Correct the cause of the refusal; the reference of errors explains each reason."

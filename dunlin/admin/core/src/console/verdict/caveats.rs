@@ -4,7 +4,7 @@ use proto::console::Subject;
 
 use super::{Case, Finding, cause};
 use crate::api::console::{Kind, Verdict};
-use crate::console::search::{Located, Wanted};
+use crate::console::search::{Located, Wanted, is_for_members};
 use crate::journal::Entry;
 use crate::words::length;
 
@@ -15,6 +15,7 @@ impl Case {
     pub(super) fn caveats(&self, finding: &Finding) -> impl Iterator<Item = String> {
         let all = [
             self.note_on_time(),
+            self.note_on_skipped(finding),
             self.note_on_exact_time(finding),
             self.note_on_start(finding),
             self.note_on_unsearched(),
@@ -22,12 +23,12 @@ impl Case {
         all.into_iter().flatten()
     }
 
-    /// A gateway at which the user may have had a connection, and which cannot be asked any more.
-    pub(super) fn departed_gateway(&self) -> Option<&str> {
+    /// The end of a gateway at which the user may have had a connection.
+    pub(super) fn departed_gateway(&self) -> Option<&Entry> {
         let (Located::Possible(target), Subject::User(..)) = (&self.located, &self.subject) else {
             return None;
         };
-        self.ended_gateway(target.at?).map(Entry::subject)
+        self.ended_gateway(target.at?)
     }
 
     fn note_on_time(&self) -> Option<String> {
@@ -41,6 +42,27 @@ impl Case {
             length(found.abs_diff(at) / 1_000),
             if found < at { "before" } else { "after" }
         ))
+    }
+
+    /// The search has found a message that was written, but the operator may mean one beside it.
+    pub(super) fn note_on_skipped(&self, finding: &Finding) -> Option<String> {
+        let (Located::Possible(target), Verdict::Written, Wanted::Latest | Wanted::Nearest { .. }) =
+            (&self.located, finding.verdict, self.wanted)
+        else {
+            return None;
+        };
+        // Each return skips the user's own leave.
+        if is_for_members(&self.key) {
+            return None;
+        }
+        let (first, last) = self.skipped_near(target.position?)?.into_inner();
+        Some(if first == last {
+            format!("Position {first} came between two subscriptions, and was written to neither.")
+        } else {
+            format!(
+                "Positions {first} to {last} came between two subscriptions, and were written to neither."
+            )
+        })
     }
 
     /// The operator has guessed a time, and the client was in another state shortly after it.

@@ -212,6 +212,19 @@ impl Case {
         })
     }
 
+    /// Whether a gateway that has left the cluster may still run. It has then neither announced a stop,
+    /// nor has a gateway with its name replied.
+    pub(super) fn may_only_hang(&self, end: &Entry) -> bool {
+        let has_stopped = matches!(
+            end.what,
+            EventDetails::Gateway {
+                event: GatewayEvent::Stopped,
+                ..
+            }
+        );
+        !has_stopped && (self.survey.replies.iter()).all(|(name, _)| name != end.subject())
+    }
+
     fn missing_gateway(&self, since: u64) -> Option<String> {
         let replies = &self.survey.replies;
         let silent: Vec<_> = self
@@ -242,6 +255,10 @@ impl Case {
                 "gateway {} left the cluster {} before that time, and may still have had clients",
                 entry.subject(),
                 length((since - entry.at.millis()) / 1_000)
+            )),
+            Some(entry) if self.may_only_hang(entry) => Some(format!(
+                "gateway {} has fallen silent, so its record cannot be read",
+                entry.subject()
             )),
             Some(entry) => Some(format!(
                 "gateway {} has ended, and its record does not exist any more",

@@ -1,7 +1,9 @@
 //! What one subscription proves about one message.
 
+use std::ops::RangeInclusive;
+
 use proto::namespace::Namespaces;
-use proto::position::Position;
+use proto::position::{Offset, Position};
 use proto::time::UnixTime;
 
 use super::{Case, Evidence, Finding, Outcome, RECENT_MS, cause};
@@ -9,6 +11,7 @@ use crate::api::console::{Connection, Event, Kind, Subscription, Verdict};
 use crate::api::inspect::rfc3339;
 use crate::console::search::{Target, Wanted};
 use crate::console::{PUBLISHING_MS, SKEW_MS};
+use crate::words::length;
 
 /// A present or past subscription to the channel.
 pub(super) struct Span<'a> {
@@ -30,6 +33,16 @@ pub(super) enum Place {
     After,
     /// Their positions cannot be compared.
     Unclear,
+}
+
+impl Span<'_> {
+    /// How long after a message it has begun, if it can resume and has had no gap.
+    fn later_than(&self, target: &Target) -> Option<u64> {
+        let subscription = self.subscription;
+        let began_at = subscription.since.unwrap_or(self.opened_at);
+        (began_at.checked_sub(target.at?))
+            .filter(|_| subscription.can_resume && !subscription.has_past)
+    }
 }
 
 impl Case {
@@ -77,6 +90,12 @@ impl Case {
             (Place::Before, _) => return None,
             _ if is_excluded => Verdict::NeverPublished
                 .because(format!("the publisher of {message} has excluded {client}")),
+            (Place::Unclear, _) if let Some(later_ms) = span.later_than(target) => {
+                unknown(format!(
+                    "{client} subscribed {} after {message}, and may have resumed from before it{restart}",
+                    length(later_ms / 1_000)
+                ))
+            }
             (Place::Unclear, _) => unknown(format!(
                 "{client} has been subscribed, but the history does not show whether that includes {message}{restart}"
             )),
@@ -159,6 +178,30 @@ impl Case {
         });
         let mut open = self.open_at(target.at?).map(|(connection, ..)| connection);
         open.find(|connection| spans.iter().all(|span| span.connection != *connection))
+    }
+
+    /// The offsets nearest to a position that are between two subscriptions, and in none.
+    pub(super) fn skipped_near(&self, position: Position) -> Option<RangeInclusive<Offset>> {
+        let spans = self.spans(|evidence| (&evidence.connections, &evidence.events));
+        let mut covered = Vec::from_iter(spans.iter().filter_map(|span| {
+            let (from, queued) = span.subscription.from.zip(span.subscription.queued)?;
+            let first = match span.subscription.has_past {
+                true => Offset::ZERO,
+                false => from.offset,
+            };
+            (from.epoch == position.epoch && queued.epoch == position.epoch)
+                .then_some((first, queued.offset))
+        }));
+        covered.sort();
+        let (mut reached, mut skipped) = (covered.first()?.1, Vec::new());
+        for (from, to) in covered {
+            skipped.extend((from > reached).then(|| reached.next()..=from));
+            reached = reached.max(to);
+        }
+        let distance = |offset: &Offset| offset.0.abs_diff(position.offset.0);
+        skipped
+            .into_iter()
+            .min_by_key(|range| distance(range.start()).min(distance(range.end())))
     }
 
     /// A further clause, if the gateway of a subscription has started after the message.
@@ -303,10 +346,15 @@ impl Case {
             || subscription.has_past
             || Namespaces::default().rules(&self.key).is_cache;
         let began_at = subscription.since.unwrap_or(span.opened_at);
+        let bounds = target.not_after.zip(subscription.from);
+        let starts_after_it = !subscription.has_past
+            && bounds
+                .is_some_and(|(last, from)| last.epoch == from.epoch && last.offset <= from.offset);
         match target.at.filter(|_| self.doubt_about_clocks().is_none()) {
             Some(at) if span.end.is_some_and(|end| end.at + skew < at) => Place::After,
             _ if subscription.has_past && target.position.is_some() => Place::Past,
             Some(at) if began_at > ordered_by(at) && !may_reach_back => Place::Before,
+            Some(at) if began_at > at && starts_after_it => Place::Before,
             Some(at)
                 if target.position.is_none()
                     && subscription.since.is_some_and(|since| since + skew <= at)
