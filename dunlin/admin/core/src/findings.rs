@@ -279,10 +279,11 @@ fn headline(seen: &ClusterView<'_>, answers: &[Answer; 4], problems: &[Problem])
     let [served, restart, missed, slow] = answers;
     let bad = |answer: &Answer| (answer.state == State::Bad).then(|| answer.headline());
     let not_good = |answer: &Answer| (answer.state != State::Good).then(|| answer.headline());
-    // A channel can be slow for days, and must not hide the death of a node.
-    let slow_or_dead = || match (bad(slow), dead_nodes(seen)) {
-        (Some(slow), Some(died)) => Some(format!("{slow} {died}")),
-        (slow, died) => slow.or(died),
+    // A loss is reported for an hour, and a channel can be slow for days. Neither may hide the death
+    // of a node.
+    let harm_or_death = || match (bad(missed).or_else(|| bad(slow)), dead_nodes(seen)) {
+        (Some(harm), Some(died)) => Some(format!("{harm} {died}")),
+        (harm, died) => harm.or(died),
     };
     // A single server can never be restarted without a pause, which is no news.
     let is_alone = seen.members.is_ok_and(|members| members.nodes.len() == 1);
@@ -316,8 +317,7 @@ fn headline(seen: &ClusterView<'_>, answers: &[Answer; 4], problems: &[Problem])
     };
     not_good(served)
         .map(|headline| headline + &nodes_lost_too(seen, served).unwrap_or_default())
-        .or_else(|| bad(missed))
-        .or_else(slow_or_dead)
+        .or_else(harm_or_death)
         .or_else(|| Some(unexpected.first()?.headline.clone()))
         .or_else(planned)
         .or_else(|| not_good(restart).filter(|_| !is_alone))

@@ -63,10 +63,13 @@ pub(super) fn missing<'a>(
     let mut failed = ended(seen, within);
     failed.retain(|gateway| gateway.has_failed && !gateway.is_replaced);
     let ago = ago(seen.now, failed.first()?.at);
-    Some((
-        failed.iter().rev().map(|gateway| gateway.name).collect(),
-        ago,
-    ))
+    Some((sorted_names(&failed), ago))
+}
+
+/// The gateways of a lost zone are declared dead in any order.
+fn sorted_names<'a>(gateways: &[EndedGateway<'a>]) -> Vec<&'a str> {
+    let names: BTreeSet<_> = gateways.iter().map(|gateway| gateway.name).collect();
+    Vec::from_iter(names)
 }
 
 /// Why no gateway can take a client.
@@ -118,7 +121,7 @@ pub(super) fn silent(seen: &ClusterView<'_>) -> Option<Answer> {
         seen.now.since(gateway.at) < DOUBT || !are_back && gateway.clients.all > 0
     });
     let ago = ago(seen.now, failed.first()?.at);
-    let names: Vec<_> = failed.iter().rev().map(|gateway| gateway.name).collect();
+    let names = sorted_names(&failed);
     let with = if are_back {
         String::new()
     } else {

@@ -25,7 +25,11 @@ fn condition(summary: &str, impact: Impact, depth: Depth, subjects: &[&str]) -> 
 impl World {
     /// An event of g3, which has five clients that cannot resume.
     fn happened(&mut self, event: GatewayEvent, incarnation: u64, secs: u64) {
-        let notice = notice("g3", incarnation, 5).gateway.unwrap();
+        self.happened_to("g3", event, incarnation, secs);
+    }
+
+    fn happened_to(&mut self, name: &str, event: GatewayEvent, incarnation: u64, secs: u64) {
+        let notice = notice(name, incarnation, 5).gateway.unwrap();
         let what = EventDetails::Gateway {
             gateway: notice.gateway,
             rebirths: 0,
@@ -298,4 +302,33 @@ fn the_headline_names_the_gateway_and_the_node_of_a_lost_machine() {
     world.members.nodes[2].shards = 0;
     world.members.nodes[2].gossip = "down".into();
     assert_eq!(world.headline(), of_gateway + " n3 fell silent too.");
+}
+
+#[test]
+fn an_earlier_loss_does_not_hide_the_death_of_a_node() {
+    let mut world = World::new(3, 2);
+    world.happened(GatewayEvent::Failed, 1, 1_800);
+    let of_loss = world.headline();
+    assert!(of_loss.starts_with("5 clients may have"), "{of_loss}");
+    for (_, row) in &mut world.members.map.rows {
+        row.owner %= 2;
+    }
+    world.members.nodes[2].shards = 0;
+    world.members.nodes[2].gossip = "down".into();
+    assert_eq!(
+        world.headline(),
+        of_loss + " n3 does not respond. Other nodes serve all shards."
+    );
+}
+
+#[test]
+fn silent_gateways_are_named_in_the_order_of_their_names() {
+    for names in [["g3", "g4"], ["g4", "g3"]] {
+        let mut world = World::new(3, 2);
+        for name in names {
+            world.happened_to(name, GatewayEvent::Failed, 1, 10);
+        }
+        let headline = world.headline();
+        assert!(headline.starts_with("g3 and g4 fell silent"), "{headline}");
+    }
 }
