@@ -212,8 +212,8 @@ impl Case {
         })
     }
 
-    /// Whether a gateway that has left the cluster may still run. It has then neither announced a stop,
-    /// nor has a gateway with its name replied.
+    /// Whether a gateway that has left the cluster may still run. That is ruled out if it announced
+    /// its stop, or if a gateway with the same name replies now.
     pub(super) fn may_only_hang(&self, end: &Entry) -> bool {
         let has_stopped = matches!(
             end.what,
