@@ -5,6 +5,7 @@ use anyhow::Result;
 use cluster_tests::flood::{self, Flood};
 use cluster_tests::process::{Dev, run};
 use cluster_tests::single::Single;
+use cluster_tests::{PATIENCE, eventually_within};
 
 use crate::observation::node_conditions::status_says;
 
@@ -26,9 +27,13 @@ async fn status_names_the_app_that_fills_the_memory_budget() -> Result<()> {
     let status = status_says(admin, &texts).await;
     assert_eq!(status.status.code(), Some(1), "{status:?}");
 
-    // After ten seconds the publications leave the repair log, and can be evicted.
-    let status = run(["status", "--admin", admin, "--wait-s", "18"]).await?;
-    assert_eq!(status.status.code(), Some(0), "{status:?}");
+    // After ten seconds the publications leave the repair log, and can be evicted. If a slow flood
+    // ends with a whole second of refusals, status counts these as an outage for twenty seconds.
+    eventually_within(2 * PATIENCE, "everything is served again", async || {
+        let status = run(["status", "--admin", admin]).await.ok()?;
+        status.status.success().then_some(())
+    })
+    .await;
     let accepted = flood.accepted;
     flood.large(32).await?;
     assert!(flood.accepted > accepted, "{flood:?}");
