@@ -43,6 +43,9 @@ pub enum Notice<'a> {
         /// The retained publication, if there is one. It is older than the acknowledged position.
         broadcast: Option<&'a Broadcast>,
     },
+    /// Replaces [`Cached`](Self::Cached) while the gateway catches up: the retained publication is newer
+    /// than the acknowledged position, and comes in its turn.
+    CachedLater(&'a ChannelName),
     /// The number of subscribers at all gateways, for a client that has missed its broadcast.
     Count {
         /// The channel.

@@ -393,8 +393,9 @@ impl Channels {
     ) {
         let gets_cached = |open: &mut OpenClient| open.session.profile().gets_cached;
         match broadcast {
-            // The gateway is catching up, and the subscriber receives this publication in its turn.
-            Some(cached) if position.offset < cached.position().offset => return,
+            Some(cached) if position.offset < cached.position().offset => {
+                return clients.notify(&self.hub, index, Notice::CachedLater(&key.channel));
+            }
             Some(_) if !clients.open_mut(index).is_some_and(gets_cached) => return,
             Some(cached) => self.hub.start_with_cached(index, cached),
             None => self.misses.report(clients, index, key),

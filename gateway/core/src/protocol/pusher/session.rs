@@ -184,7 +184,10 @@ impl Session for PusherSession {
             Notice::Watched(news) => ServerMessage::Watched(news),
             Notice::NotPublished { event, code, .. } => not_published(event, code),
             Notice::RateLimited(message) => error(Some(MESSAGE_REJECTED), message),
-            Notice::Entered(_) | Notice::Announcement(_) | Notice::Moving(_) => return,
+            Notice::Entered(_)
+            | Notice::Announcement(_)
+            | Notice::Moving(_)
+            | Notice::CachedLater(_) => return,
         };
         context.send(message.frame());
     }

@@ -147,16 +147,17 @@ impl Session for EventStream {
                 let is_cached_next = acknowledgement.recovered.is_none()
                     && context.rules(acknowledgement.channel).is_cache;
                 if !is_cached_next {
-                    self.attached(context);
+                    self.attached(acknowledgement.channel, context);
                 }
             }
-            Notice::Cached { broadcast, .. } => {
+            Notice::Cached { channel, broadcast } => {
                 if let Some(broadcast) = broadcast.filter(|kept| kept.frame(self.body).is_some()) {
                     context.send_broadcast(broadcast, self.body);
                     context.send(tail(&self.cursor).into());
                 }
-                self.attached(context);
+                self.attached(channel, context);
             }
+            Notice::CachedLater(channel) => self.attached(channel, context),
             Notice::NotJoined { code, .. } => {
                 let close = Close::new(CloseReason::GoingAway, code.as_str());
                 context.release_head();
@@ -243,10 +244,17 @@ impl EventStream {
 
     /// A channel is acknowledged. With its position, a client that loses the connection before the
     /// first publication can resume.
-    fn attached(&mut self, context: &mut Context<'_>) {
+    fn attached(&mut self, channel: &ChannelName, context: &mut Context<'_>) {
         self.pending = self.pending.saturating_sub(1);
-        if self.pending == 0 || self.has_new_position && !context.activity().is_held {
+        if self.pending == 0 {
             context.release_head();
+        }
+        let is_due = match &*self.channels {
+            // This cannot wait for the channel of the user: shared blocks would outdate the cursor.
+            [only] => only == channel,
+            _ => self.pending == 0 || self.has_new_position && !context.activity().is_held,
+        };
+        if is_due {
             self.send_position(context);
         }
     }

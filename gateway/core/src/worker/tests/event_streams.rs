@@ -22,12 +22,17 @@ impl Bench {
 
     /// The edge follows the next channel that the worker asks for.
     fn attach_next(&mut self, now: Timestamp, kept: Option<Retained>) {
+        let request = self.worker.next_for_edge();
+        self.attach(now, request, kept);
+    }
+
+    fn attach(&mut self, now: Timestamp, request: Option<edge::Input>, kept: Option<Retained>) {
         let Some(edge::Input::Follow {
             worker,
             follow,
             key,
-            ..
-        }) = self.worker.next_for_edge()
+            cursor,
+        }) = request
         else {
             panic!("a channel waits");
         };
@@ -37,9 +42,25 @@ impl Bench {
             position: at(7),
             kept,
         };
-        let input = Input::Step(key, step);
-        self.worker.handle(now, input, &mut self.effects);
+        let resumed = cursor.map(|cursor| Step::Resumed {
+            worker,
+            cursor,
+            resumption: Resumption::Whole(Vec::new()),
+        });
+        for step in [step].into_iter().chain(resumed) {
+            let input = Input::Step(key.clone(), step);
+            self.worker.handle(now, input, &mut self.effects);
+        }
         self.run();
+    }
+}
+
+fn retained(offset: u64) -> Retained {
+    let body = Body::Message(Content::new("e", "last"));
+    Retained {
+        since: NOW,
+        epoch: Epoch(1),
+        publication: Arc::new(Publication::of_owner(Offset(offset), body)),
     }
 }
 
@@ -91,14 +112,8 @@ fn a_stream_that_opens_without_all_channels_gets_each_position() {
 
 #[test]
 fn the_retained_publication_comes_before_the_first_position() {
-    let body = Body::Message(Content::new("e", "last"));
-    let kept = Retained {
-        since: NOW,
-        epoch: Epoch(1),
-        publication: Arc::new(Publication::of_owner(Offset(7), body)),
-    };
-    let retained = format!("event: e\ndata: last\nid: {}\n\n", at(7));
-    for (kept, first) in [(Some(kept), &*retained), (None, "")] {
+    let block = format!("event: e\ndata: last\nid: {}\n\n", at(7));
+    for (kept, first) in [(Some(retained(7)), &*block), (None, "")] {
         let mut bench = Bench::new(Slow::Disconnect);
         let (_, socket) = bench.stream_of(&["cache-room"]);
         bench.attach_next(NOW, kept);
@@ -109,15 +124,7 @@ fn the_retained_publication_comes_before_the_first_position() {
 
 #[test]
 fn a_retained_publication_that_is_ahead_is_no_miss_and_comes_in_its_turn() {
-    let ahead = Retained {
-        since: NOW,
-        epoch: Epoch(1),
-        publication: Arc::new(Publication::of_owner(
-            Offset(8),
-            Body::Message(Content::new("e", "last")),
-        )),
-    };
-    for (kept, is_miss) in [(Some(ahead), false), (None, true)] {
+    for (kept, is_miss) in [(Some(retained(8)), false), (None, true)] {
         let mut bench = Bench::new(Slow::Disconnect);
         let (client, socket) = bench.connect();
         bench.send(
@@ -138,6 +145,53 @@ fn a_retained_publication_that_is_ahead_is_no_miss_and_comes_in_its_turn() {
 }
 
 proptest! {
+    /// The channels of a stream and of its user attach in any order, between publications and timeouts.
+    #[test]
+    fn the_id_of_a_stream_never_goes_back(
+        first in prop::sample::select(vec!["cache-room", "room"]),
+        kept in prop::option::of(7_u64..9),
+        [has_second, has_user, envelope, resumes]: [bool; 4],
+        turns in prop::collection::vec((0_usize..3, any::<bool>()), 3),
+    ) {
+        let channels = &[first, "second"][..=usize::from(has_second)];
+        let mut bench = Bench::new(Slow::Disconnect);
+        let (_, socket) = bench.admit(app(), sse::session(sse::Request {
+            channels: channels.iter().map(|name| allowed(name)).collect(),
+            cursor: vec![resumes.then_some(at(7)); channels.len()],
+            rewind: None,
+            user: has_user.then(|| (proto::channel::ChannelName::of_user("ann").unwrap(), 0)),
+            envelope,
+            valid_for: None,
+        }));
+        let key = app().channel(first.parse().unwrap());
+        let mut requests = Vec::from_iter(std::iter::from_fn(|| bench.worker.next_for_edge()));
+        requests.retain(|request| matches!(request, edge::Input::Follow { .. }));
+        let (mut now, mut head, mut body) = (NOW, None, String::new());
+        for (choice, is_late) in turns.into_iter().take(requests.len()) {
+            let request = requests.remove(choice % requests.len());
+            let is_first = matches!(&request, edge::Input::Follow { key: its, .. } if *its == key);
+            bench.attach(now, Some(request), kept.filter(|_| is_first).map(retained));
+            if let Some(offset) = head.or(is_first.then_some(7)) {
+                head = Some(offset + 1);
+                bench.publish_to(key.clone(), offset + 1, "news");
+            }
+            body += &socket.take(usize::MAX);
+            prop_assert!(!requests.is_empty() || body.contains("news"), "it opens at once");
+            if is_late {
+                now = now + Duration::from_secs(30);
+                bench.tick(now);
+                bench.run();
+            }
+        }
+        body += &socket.take(usize::MAX);
+
+        let ids = body.lines().filter_map(|line| line.strip_prefix("id: "));
+        let offsets = ids.map(|id| sse::cursor(id, channels.len()).unwrap()[0].map(|at| at.offset.0));
+        let offsets = Vec::from_iter(offsets);
+        prop_assert!(offsets.is_sorted() && offsets.last() == Some(&head), "{body}");
+        prop_assert!(!resumes || body.trim_start_matches(":\n").starts_with("event: dunlin:position"), "{body}");
+    }
+
     /// A client reads at any speed, and may be disconnected for that.
     #[test]
     fn a_complete_stream_ends_with_a_whole_block(
