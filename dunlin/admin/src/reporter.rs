@@ -72,6 +72,8 @@ pub struct GatewayPart {
     pub admission: gateway::SharedAdmission,
     /// Turns true when the gateway is asked to stop.
     pub stops: watch::Receiver<bool>,
+    /// How long it then accepts clients, and how fast it disconnects them afterwards.
+    pub drain: (Duration, gateway::core::leaving::Pace),
     pub metrics: Arc<gateway::Metrics>,
     pub inspector: gateway::Inspector,
     pub apps: watch::Receiver<Arc<Apps>>,
@@ -270,7 +272,10 @@ impl Reporter {
             .as_ref()
             .zip(self.ready_at)
             .map(|(part, ready_at)| {
-                let reading = part.metrics.read();
+                let (reading, stops) = (part.metrics.read(), *part.stops.borrow());
+                let (delay, pace) = part.drain;
+                // Clients can still arrive during the delay.
+                let drain = delay + pace.takes(reading.clients.max(1) as usize);
                 GatewayNotice {
                     gateway: GatewayRef {
                         id: part.name.clone(),
@@ -278,12 +283,13 @@ impl Reporter {
                     },
                     rebirths: reading.rebirths,
                     is_new: now.since(ready_at) < NEW,
-                    stops: *part.stops.borrow(),
+                    stops,
                     clients: Clients {
                         all: reading.clients as u32,
                         plain: reading.plain as u32,
                         losses: self.gateway.vitals.last_hour.losses(),
                         resets: self.gateway.vitals.last_hour.gaps_reset,
+                        leave_within_s: stops.then_some(drain.as_secs() as u32),
                     },
                 }
             });

@@ -104,6 +104,7 @@ pub(crate) async fn start<C: AppsConfig>(
         incarnation,
         admission: gateway.admission.clone(),
         stops: shutdown,
+        drain: (options.drain_delay, options.leaving),
         metrics: Arc::clone(&metrics),
         inspector: gateway.inspector.clone(),
         apps,

@@ -92,6 +92,10 @@ pub struct Clients {
     /// Those of the losses that were [resets](ClientProblems::gaps_reset). Version 0.2.0 does not report it.
     #[serde(skip_serializing_if = "is_zero")]
     pub resets: u32,
+    /// Seconds from the announcement of a stop until the last of them is disconnected. Only a gateway
+    /// that stops reports it, and not in version 0.2.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub leave_within_s: Option<u32>,
 }
 
 fn is_zero(number: &u32) -> bool {

@@ -59,10 +59,13 @@ pub struct Durations {
 }
 
 impl Durations {
-    /// Interpolates within a bucket, as Prometheus does.
+    /// Interpolates within a bucket, as Prometheus does. Beyond the last bucket, it is the mean of the
+    /// durations there, if all others were as long as their buckets allow.
     fn p99_us(&self, before: &Self) -> Option<u32> {
-        let rank = 0.99 * self.count_since(before)?;
+        let all = self.count_since(before)?;
+        let rank = 0.99 * all;
         let (mut lower, mut below) = (0.0, 0.0);
+        let mut beyond = self.seconds - before.seconds;
         for ((upper, count), (_, earlier)) in self.buckets.iter().zip(&before.buckets) {
             let count = count.saturating_sub(*earlier) as f64;
             if count >= rank {
@@ -70,9 +73,10 @@ impl Durations {
                     lower + (upper - lower) * (rank - below) / (count - below),
                 ));
             }
+            beyond -= upper * (count - below);
             (lower, below) = (*upper, count);
         }
-        Some(micros(lower))
+        Some(micros(lower.max(beyond / (all - below))))
     }
 
     fn mean_us(&self, before: &Self) -> Option<u32> {

@@ -119,3 +119,19 @@ fn refusals_of_a_full_gateway_form_periods_that_last_an_hour() {
     assert_eq!(periods(200, 1), [(190, 131), (0, 0)]);
     assert_eq!(periods(3_669, 0), [(3_469, 3_469)]);
 }
+
+#[test]
+fn a_delay_beyond_the_last_bucket_is_not_cut_to_it() {
+    let before = Durations {
+        buckets: vec![(0.5, 0), (2.5, 0)],
+        ..Durations::default()
+    };
+    for (seconds, expected) in [(42.0, 20_000_000), (5.5, 2_500_000)] {
+        let two_of_six_are_long = Durations {
+            buckets: vec![(0.5, 4), (2.5, 4)],
+            count: 6,
+            seconds,
+        };
+        assert_eq!(two_of_six_are_long.p99_us(&before), Some(expected));
+    }
+}

@@ -306,6 +306,53 @@ fn a_later_subscription_has_only_what_follows_its_start() {
     }
 }
 
+fn end_of_g2(event: GatewayEvent, at: u64, leave_within_s: Option<u32>) -> Entry {
+    Entry {
+        at: UnixTime(at * 1_000),
+        what: EventDetails::Gateway {
+            gateway: GatewayRef {
+                id: "g2".parse().unwrap(),
+                incarnation: Incarnation(1),
+            },
+            rebirths: 0,
+            event,
+            clients: crate::messages::Clients {
+                leave_within_s,
+                ..Default::default()
+            },
+        },
+    }
+}
+
+#[test]
+fn a_stopped_gateway_is_a_doubt_only_for_the_time_of_its_drain() {
+    for (ago_s, leave_within_s, expected) in [
+        (40, Some(15), Unknown),
+        (50, Some(15), NotConnected),
+        (50, None, Unknown),
+        (400, None, NotConnected),
+        (400, Some(600), Unknown),
+    ] {
+        let mut case = case(None, vec![]);
+        let at = AT - ago_s * 1_000;
+        (case.journal).push(end_of_g2(GatewayEvent::Stopped, at, leave_within_s));
+        let answer = case.explain();
+        assert_eq!(answer.verdict, expected, "{ago_s} {leave_within_s:?}");
+    }
+}
+
+#[test]
+fn a_client_that_does_not_resume_is_not_promised_the_message() {
+    for (can_resume, words) in [(true, "only a client that"), (false, "does not resume")] {
+        let mut subscriptions = span(9, 9, 9);
+        subscriptions[0].can_resume = can_resume;
+        let mut case = case(Some(subscriptions), vec![]);
+        (case.journal).push(end_of_g2(GatewayEvent::Failed, AT + 1, None));
+        let answer = case.explain();
+        assert!(answer.next.contains(words), "{answer:?}");
+    }
+}
+
 #[test]
 fn a_silent_gateway_is_not_said_to_have_ended_and_hides_no_record() {
     for (end, words) in [
@@ -314,18 +361,7 @@ fn a_silent_gateway_is_not_said_to_have_ended_and_hides_no_record() {
     ] {
         let close = event(Kind::Close, "client_closed", AT - 1, span(0, 4, 4));
         let mut case = case(None, vec![close]);
-        case.journal.push(Entry {
-            at: UnixTime((AT + 1) * 1_000),
-            what: EventDetails::Gateway {
-                gateway: GatewayRef {
-                    id: "g2".parse().unwrap(),
-                    incarnation: Incarnation(1),
-                },
-                rebirths: 0,
-                event: end,
-                clients: crate::messages::Clients::default(),
-            },
-        });
+        case.journal.push(end_of_g2(end, AT + 1, None));
         let answer = case.explain();
         assert_eq!(answer.verdict, Unknown);
         assert!(answer.sentence.contains(words), "{answer:?}");

@@ -239,8 +239,17 @@ impl Case {
                     }
                     false => "",
                 };
+                let open = self.replies().flat_map(|evidence| &evidence.connections);
+                let remedy = match (open.flat_map(|open| &open.channels))
+                    .any(|it| *it.name == *channel.as_str() && !it.can_resume)
+                {
+                    true => {
+                        "its client may have missed the message while it reconnected: it does not resume"
+                    }
+                    false => "only a client that resumes gets the message later",
+                };
                 format!(
-                    "Gateway {name} left the cluster {ago} ago.{hangs} If the user was connected there, its client gets the message by resuming. Otherwise: {}",
+                    "Gateway {name} left the cluster {ago} ago.{hangs} If the user was connected there, {remedy}. Otherwise: {}",
                     self.own_step(finding)
                 )
             }

@@ -14,8 +14,10 @@ use crate::words::{length, list};
 
 /// For how long each process knows that a gateway has ended.
 const JOURNAL_MS: u64 = 60 * 60_000;
-/// For how long a gateway may still have clients after it was asked to stop.
+/// For how long a gateway may still have clients after it was asked to stop, unless it has reported that.
 const DRAIN_MS: u64 = 5 * 60_000;
+/// By how much a drain may outlast the reported time: more clients arrive, and slow ones close late.
+const DRAIN_MARGIN_MS: u64 = 30_000;
 const TOO_OLD: &str = "that was more than an hour ago, and the evidence is not complete any more";
 
 impl Case {
@@ -194,8 +196,10 @@ impl Case {
             let lasts = match &entry.what {
                 EventDetails::Gateway {
                     event: GatewayEvent::Stopped,
+                    clients,
                     ..
-                } => DRAIN_MS,
+                } => (clients.leave_within_s)
+                    .map_or(DRAIN_MS, |secs| u64::from(secs) * 1_000 + DRAIN_MARGIN_MS),
                 EventDetails::Gateway {
                     event: GatewayEvent::Failed,
                     ..
