@@ -7,7 +7,7 @@ use cluster_tests::process::{Dev, run};
 use cluster_tests::single::Single;
 use cluster_tests::{PATIENCE, eventually_within};
 
-use crate::observation::node_conditions::status_says;
+use crate::observation::node_conditions::{status_says, status_until};
 
 #[tokio::test]
 async fn status_names_the_app_that_fills_the_memory_budget() -> Result<()> {
@@ -27,8 +27,12 @@ async fn status_names_the_app_that_fills_the_memory_budget() -> Result<()> {
     let status = status_says(admin, &texts).await;
     assert_eq!(status.status.code(), Some(1), "{status:?}");
 
-    // After ten seconds the publications leave the repair log, and can be evicted. If a slow flood
-    // ends with a whole second of refusals, status counts these as an outage for twenty seconds.
+    // After ten seconds the publications leave the repair log, and can be evicted.
+    status_until(admin, "the node has memory again", |status| {
+        status.stdout.contains("Is everything served?") && !status.stdout.contains(texts[0])
+    })
+    .await;
+    // If a slow flood ends with a whole second of refusals, these are an outage for twenty seconds.
     eventually_within(2 * PATIENCE, "everything is served again", async || {
         let status = run(["status", "--admin", admin]).await.ok()?;
         status.status.success().then_some(())

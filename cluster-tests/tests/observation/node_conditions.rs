@@ -24,7 +24,7 @@ use tokio::time::Instant;
 use super::console::Operator;
 
 /// Repeats `dunlin status` until its result is the expected one.
-async fn status_until(
+pub(crate) async fn status_until(
     admin: &str,
     expected: &str,
     is_expected: impl Fn(&CommandOutput) -> bool,
