@@ -279,12 +279,6 @@ fn headline(seen: &ClusterView<'_>, answers: &[Answer; 4], problems: &[Problem])
     let [served, restart, missed, slow] = answers;
     let bad = |answer: &Answer| (answer.state == State::Bad).then(|| answer.headline());
     let not_good = |answer: &Answer| (answer.state != State::Good).then(|| answer.headline());
-    // A loss is reported for an hour, and a channel can be slow for days. Neither may hide the death
-    // of a node.
-    let harm_or_death = || match (bad(missed).or_else(|| bad(slow)), dead_nodes(seen)) {
-        (Some(harm), Some(died)) => Some(format!("{harm} {died}")),
-        (harm, died) => harm.or(died),
-    };
     // A single server can never be restarted without a pause, which is no news.
     let is_alone = seen.members.is_ok_and(|members| members.nodes.len() == 1);
     let planned = || {
@@ -315,10 +309,20 @@ fn headline(seen: &ClusterView<'_>, answers: &[Answer; 4], problems: &[Problem])
             .first()
             .map(|_| "Processes restart. Some still have the earlier settings.".into())
     };
+    // A loss is reported for an hour, and a channel can be slow for days. Neither may hide a new fault.
+    let harm_and_fault = || {
+        let mut parts: Vec<String> = [bad(missed), bad(slow)].into_iter().flatten().collect();
+        let fault = dead_nodes(seen).or_else(|| {
+            let mut conditions = unexpected.iter().map(|problem| problem.headline.clone());
+            conditions.find(|headline| !parts.contains(headline))
+        });
+        parts.extend(fault);
+        parts.dedup();
+        (!parts.is_empty()).then(|| parts.join(" "))
+    };
     not_good(served)
         .map(|headline| headline + &nodes_lost_too(seen, served).unwrap_or_default())
-        .or_else(harm_or_death)
-        .or_else(|| Some(unexpected.first()?.headline.clone()))
+        .or_else(harm_and_fault)
         .or_else(planned)
         .or_else(|| not_good(restart).filter(|_| !is_alone))
         .or_else(|| not_good(missed))

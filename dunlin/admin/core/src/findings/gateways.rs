@@ -132,7 +132,10 @@ pub(super) fn silent(seen: &ClusterView<'_>) -> Option<Answer> {
         names_or_count(&names, "gateway"),
         omitted_names(&names),
     );
-    Some(Answer::unknown(why).step("Check whether it has crashed or lost NATS."))
+    Some(Answer::unknown(why).step(match names.len() {
+        1 => "Check whether it has crashed or lost NATS.",
+        _ => "Check whether they have crashed or lost NATS.",
+    }))
 }
 
 /// By how many clients the running gateways have grown in this time. Clients also come and go, so this

@@ -322,6 +322,30 @@ fn an_earlier_loss_does_not_hide_the_death_of_a_node() {
 }
 
 #[test]
+fn an_earlier_loss_hides_no_condition_and_the_headline_repeats_none() {
+    let expires = condition("A certificate expires", Impact::Risk, Depth::Cause, &[""]);
+    let lags = Condition {
+        name: "runtime_lag".into(),
+        ..condition("A process lags", Impact::Risk, Depth::Cause, &[""])
+    };
+    let (of_expiry, of_lag) = (
+        " A certificate expires (at g1). Mend it.",
+        " A process lags (at g1). Mend it.",
+    );
+    for (conditions, rest) in [
+        (vec![expires.clone()], of_expiry.to_owned()),
+        (vec![lags.clone()], of_lag.to_owned()),
+        (vec![lags, expires], format!("{of_lag}{of_expiry}")),
+    ] {
+        let mut world = World::new(3, 2);
+        world.happened(GatewayEvent::Failed, 1, 1_800);
+        let of_loss = world.headline();
+        world.gateway("g1").conditions = conditions;
+        assert_eq!(world.headline(), of_loss + &rest);
+    }
+}
+
+#[test]
 fn silent_gateways_are_named_in_the_order_of_their_names() {
     for names in [["g3", "g4"], ["g4", "g3"]] {
         let mut world = World::new(3, 2);
@@ -330,5 +354,6 @@ fn silent_gateways_are_named_in_the_order_of_their_names() {
         }
         let headline = world.headline();
         assert!(headline.starts_with("g3 and g4 fell silent"), "{headline}");
+        assert!(headline.contains("whether they have"), "{headline}");
     }
 }
