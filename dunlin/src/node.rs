@@ -11,6 +11,7 @@ use dunlin_config::Node;
 use dunlin_config::environment::Variables;
 use dunlin_config::exit::{Exit, Failure};
 use dunlin_config::flags::Flags;
+use dunlin_config::reload::Source;
 use dunlin_config::tokens::Tokens;
 use futures_util::future::BoxFuture;
 use node::core::cluster::gateways::connections::{Figures, Missing};
@@ -34,14 +35,18 @@ use crate::roles::node::{PreparedNode, cluster_metrics, failed};
 const REMAINING_SHARDS: &str = "standbys take over the remaining shards; those that only this node has go into its checkpoint, and the cluster waits a minute for it to return";
 
 pub(crate) fn run(flags: &Flags<Node>, variables: &Variables) -> Result<(), Failure> {
-    let config = Node::resolve(flags)?;
+    let (config, source) = Source::open(flags)?;
     let threads = dunlin_config::threads(config.workers);
     process::run(&config.server.clone(), threads, variables, |tokens| {
-        serve(config, tokens)
+        serve(config, source, tokens)
     })
 }
 
-async fn serve(config: Node, tokens: Option<Arc<Tokens>>) -> Result<(), Failure> {
+async fn serve(
+    config: Node,
+    source: Source<Node>,
+    tokens: Option<Arc<Tokens>>,
+) -> Result<(), Failure> {
     let mut signals = Signals::listen()?;
     let (stop, shutdown) = watch::channel(false);
     let (stop_membership, membership_shutdown) = watch::channel(false);
@@ -53,6 +58,7 @@ async fn serve(config: Node, tokens: Option<Arc<Tokens>>) -> Result<(), Failure>
     };
     let workers = dunlin_config::workers(config.workers);
     let host = Host::open(&config.server, tokens, relay, &[("node", workers)]).await?;
+    tokio::spawn(source.report_changes());
     let admin_address = host.admin_address;
     let membership = Membership::open(
         membership_config(&config),

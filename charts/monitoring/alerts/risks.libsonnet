@@ -346,9 +346,10 @@ function(config) [
     expr: |||
       sum by (%(process)s) (increase(dunlin_config_reloads_total{result="failed"}[%(h1)s])) > 0
       unless sum by (%(process)s) (increase(dunlin_config_reloads_total{result="ok"}[%(h1)s])) > 0
+      or sum by (%(process)s) (dunlin_conditions{condition="config_rejected"}) > 0
     |||,
     summary: 'A changed configuration file is not valid',
-    meaning: '{{ $labels.pod }} {{ $labels.instance }} keeps its apps as they were, and will not start with this file.',
+    meaning: '{{ $labels.pod }} {{ $labels.instance }} keeps its earlier configuration, and will not start with this file.',
     first: 'The log names the line and what is wrong with it.',
     dashboard: 'dunlin-overview',
   },

@@ -632,6 +632,7 @@ groups:
         expr: |-
           sum by (cluster, namespace, pod, instance) (increase(dunlin_config_reloads_total{result="failed"}[1h])) > 0
           unless sum by (cluster, namespace, pod, instance) (increase(dunlin_config_reloads_total{result="ok"}[1h])) > 0
+          or sum by (cluster, namespace, pod, instance) (dunlin_conditions{condition="config_rejected"}) > 0
         for: 15m
         labels:
           severity: warning
@@ -639,7 +640,7 @@ groups:
           summary: |-
             A changed configuration file is not valid
           description: |-
-            {{ $labels.pod }} {{ $labels.instance }} keeps its apps as they were, and will not start with this file. First step: The log names the line and what is wrong with it.
+            {{ $labels.pod }} {{ $labels.instance }} keeps its earlier configuration, and will not start with this file. First step: The log names the line and what is wrong with it.
           runbook_url: https://dunlin.example/operating/alerts.md#dunlinconfigrejected
           dashboard_url: https://grafana.example/d/dunlin-overview
       - alert: DunlinVersionsDiffer

@@ -116,6 +116,7 @@
       ['mastodon_events_dropped', 'loss', ''],
       ['data_missing', 'possible_loss', ''],
       ['voters_concentrated', 'risk', ''],
+      ['config_rejected', 'risk', 'DunlinConfigRejected'],
       ['namespaces_differ', 'risk', 'DunlinNamespacesDiffer'],
     ]
   ],

@@ -128,6 +128,11 @@ local never = '_x%d' % (installation.before + installation.after);
     changes: [set('dunlin_disk_full', { instance: 'n1' }, gauge(0, 1)), raised('log_unwritable'), raised('app_ignored')],
     fires: { '4': ['DunlinCondition critical app_ignored', 'DunlinLogFull critical'] },
   },
+  {
+    name: 'a process that counts no reloads has rejected its file',
+    changes: [raised('config_rejected')],
+    fires: { '10': [], '20': warnings(['ConfigRejected']) },
+  },
 
   // ---- service levels ----
   {

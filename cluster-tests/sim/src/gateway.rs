@@ -190,7 +190,7 @@ impl Gateway {
             .flat_map(|worker| &worker.resume_gaps)
         {
             let kind = GapKind::of(serving.edge.rules(), key, *reason, true);
-            vitals::count_gap(&mut vitals.last_hour, kind);
+            vitals::count_gap(&mut vitals.last_hour, kind, true);
         }
         if self.mistake == Some(Mistake::FailuresHidden) {
             (vitals.conditions, vitals.probes) = (Vec::new(), None);

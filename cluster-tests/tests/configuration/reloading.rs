@@ -5,12 +5,15 @@ use std::os::unix::fs::symlink;
 
 use anyhow::{Context, Result};
 use cluster_tests::client::{KEY, Pusher, SECRET, post_event, request};
+use cluster_tests::cluster::Cluster;
 use cluster_tests::eventually;
 use cluster_tests::nats::Folder;
 use cluster_tests::process::{Dev, run};
 use gateway::protocol::pusher::auth::channel_signature;
 use proto::app::Secret;
 use serde_json::json;
+
+use crate::observation::node_conditions::{status_drops, status_says};
 
 /// Files as Kubernetes mounts a Secret: links into `..data`, which is a link to the directory
 /// of the present version.
@@ -169,5 +172,28 @@ async fn apps_and_tokens_change_while_clients_are_connected() -> Result<()> {
         })
         .await;
     }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_node_reports_a_changed_or_invalid_file() -> Result<()> {
+    let folder = Folder::new()?;
+    let write = |text| folder.file("node.toml", text);
+    let file = write("disk_wait_s = 60\n")?;
+    let mut cluster = Cluster::empty(&["n1"]).await?;
+    let mut command = cluster.node_command("n1", &["--config"]).await?;
+    command.arg(file);
+    cluster.add_node_by("n1", command).await?;
+    cluster.add_gateway("g1", &[]).await?;
+    cluster.ready().await;
+    let admin = &cluster.gateway("g1").admin;
+
+    write("disk_wait_s = \n")?;
+    status_says(admin, &["file is not valid", "the settings stay"]).await;
+    write("disk_wait_s = 90\n")?;
+    status_says(admin, &["not in force", "differs in disk_wait_s"]).await;
+    status_drops(admin, "file is not valid").await;
+    write("disk_wait_s = 60\n")?;
+    status_drops(admin, "not in force").await;
     Ok(())
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result};
 use cluster_tests::bad_disk::BadDisk;
-use cluster_tests::client::{Pusher, metric, metric_at, post_event, publish};
+use cluster_tests::client::{EventStream, Pusher, metric, metric_at, post_event, publish};
 use cluster_tests::cluster::Cluster;
 use cluster_tests::flood::{self, Flood};
 use cluster_tests::member::ask_to_enter;
@@ -68,7 +68,7 @@ async fn status_explains_gaps_with_a_crash_of_the_server() -> Result<()> {
     server.kill().await?;
     let mut server = place.start("").await?;
     assert!(!client.resumes(&place.clients).await?);
-    let status = status_says(&server.admin, &[CRASHED, "gap"]).await;
+    let status = status_says(&server.admin, &[CRASHED, "Subscribers have missed", "gap"]).await;
     assert!(!status.stdout.contains("by choice"), "{status:?}");
     let explain = "explain?app=app-id&channel=room&connection=1.2";
     let doubt = json!({ "verdict": "unknown" });
@@ -79,6 +79,17 @@ async fn status_explains_gaps_with_a_crash_of_the_server() -> Result<()> {
     );
     server.terminate().await?;
     status_drops(&place.start("").await?.admin, CRASHED).await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn an_invented_position_is_no_certain_loss() -> Result<()> {
+    let place = Single::new()?;
+    let server = place.start("").await?;
+    let invented = "last-event-id: 0000000000000000-5\r\n";
+    let _stream = EventStream::open(&server, "channel=room", invented).await?;
+    let status = status_says(&server.admin, &["Possibly", "unknown epoch", "1 gap"]).await;
+    assert!(!status.stdout.contains("have missed"), "{status:?}");
     Ok(())
 }
 

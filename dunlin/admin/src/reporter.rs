@@ -100,6 +100,9 @@ struct Reporter {
     namespaces: NamespaceReview,
     /// When the process was ready for the first time.
     ready_at: Option<Timestamp>,
+    /// The totals of resumes with an unknown epoch, at the last report of a crash of this server.
+    /// The crash confirms these gaps.
+    resumes_after_crash: [u64; 2],
 }
 
 /// Runs until it is dropped. `address` is the admin address.
@@ -128,6 +131,7 @@ pub(super) async fn run(admin: Admin, parts: Parts, address: String) {
         notices: Notices::default(),
         namespaces: NamespaceReview::default(),
         ready_at: None,
+        resumes_after_crash: [0; 2],
     };
     let mut ticks = interval(PERIOD);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
@@ -222,6 +226,12 @@ impl Reporter {
         }
         if let Some(part) = &self.parts.gateway {
             let reading = part.metrics.read();
+            let resumes = [reading.gaps.resumes_reset, reading.gaps.resumes_expired];
+            if reports_crash(&conditions::current()) {
+                self.resumes_after_crash = resumes;
+            }
+            let [resumes_reset, resumes_expired] =
+                [0, 1].map(|at| (resumes[at] - self.resumes_after_crash[at]) as u32);
             let totals = GatewayTotals {
                 clients: reading.clients as u32,
                 delivered: reading.delivered,
@@ -233,6 +243,8 @@ impl Reporter {
                     late_resumes: reading.late_resumes as u32,
                     gaps_reset: reading.gaps.reset as u32,
                     gaps_expired: reading.gaps.expired as u32,
+                    resumes_reset,
+                    resumes_expired,
                     plain_slow: reading.plain_slow as u32,
                     plain_interrupted: reading.plain_interrupted as u32,
                 },
@@ -276,6 +288,7 @@ impl Reporter {
                 let (delay, pace) = part.drain;
                 // Clients can still arrive during the delay.
                 let drain = delay + pace.takes(reading.clients.max(1) as usize);
+                let problems = self.gateway.vitals.last_hour.without_unknown_epochs();
                 GatewayNotice {
                     gateway: GatewayRef {
                         id: part.name.clone(),
@@ -287,8 +300,8 @@ impl Reporter {
                     clients: Clients {
                         all: reading.clients as u32,
                         plain: reading.plain as u32,
-                        losses: self.gateway.vitals.last_hour.losses(),
-                        resets: self.gateway.vitals.last_hour.gaps_reset,
+                        losses: problems.losses(),
+                        resets: problems.gaps_reset,
                         leave_within_s: stops.then_some(drain.as_secs() as u32),
                     },
                 }
@@ -300,9 +313,8 @@ impl Reporter {
             .since_failure(now)
             .is_some_and(|since| since < FAILING);
         let conditions = conditions::current();
-        let is_crash = |condition: &Condition| condition.name == of_nodes::SERVER_CRASHED.name;
         let has_crashed = &self.admin.errands.sources.has_crashed;
-        has_crashed.fetch_or(conditions.iter().any(is_crash), Ordering::Relaxed);
+        has_crashed.fetch_or(reports_crash(&conditions), Ordering::Relaxed);
         let lasting = conditions
             .iter()
             .filter(|condition| is_failing || condition.name != of_clients::REQUESTS_FAIL.name);
@@ -466,4 +478,10 @@ fn durations(histogram: &Histogram) -> Durations {
         count: histogram.get_sample_count(),
         seconds: histogram.get_sample_sum(),
     }
+}
+
+fn reports_crash(conditions: &[Condition]) -> bool {
+    conditions
+        .iter()
+        .any(|condition| condition.name == of_nodes::SERVER_CRASHED.name)
 }

@@ -11,16 +11,13 @@ use serde_json::Value;
 use super::app::AppConfig;
 use super::flags::{Config, Flags};
 use super::indirect::{self, FileWatcher};
-use super::{Clients, Dev, Gateway, Single};
+use super::{Clients, Dev, Gateway, Node, Single};
 use crate::exit::{Exit, Failure};
 
-/// The configuration of a server with apps.
-pub trait AppsConfig: Config + Clone + Serialize + Send + Sync + 'static {
+/// The configuration of a running process.
+pub trait ServerConfig: Config + Clone + Serialize + Send + Sync + 'static {
     /// Combines and checks the file, the environment and the flags.
     fn read(flags: &Flags<Self>) -> Result<Self, Failure>;
-
-    /// The settings with the apps.
-    fn clients(&self) -> &Clients;
 
     /// The value of `bus` with its passwords.
     fn bus(&self) -> Option<&str> {
@@ -28,37 +25,59 @@ pub trait AppsConfig: Config + Clone + Serialize + Send + Sync + 'static {
     }
 }
 
-impl AppsConfig for Dev {
+impl ServerConfig for Dev {
+    fn read(flags: &Flags<Self>) -> Result<Self, Failure> {
+        Self::resolve(flags)
+    }
+}
+
+impl ServerConfig for Single {
+    fn read(flags: &Flags<Self>) -> Result<Self, Failure> {
+        Self::resolve(flags)
+    }
+}
+
+impl ServerConfig for Gateway {
     fn read(flags: &Flags<Self>) -> Result<Self, Failure> {
         Self::resolve(flags)
     }
 
+    fn bus(&self) -> Option<&str> {
+        Some(self.bus.urls())
+    }
+}
+
+impl ServerConfig for Node {
+    fn read(flags: &Flags<Self>) -> Result<Self, Failure> {
+        Self::resolve(flags)
+    }
+
+    fn bus(&self) -> Option<&str> {
+        Some(self.bus.urls())
+    }
+}
+
+/// The configuration of a process with apps.
+pub trait AppsConfig: ServerConfig {
+    /// The settings with the apps.
+    fn clients(&self) -> &Clients;
+}
+
+impl AppsConfig for Dev {
     fn clients(&self) -> &Clients {
         &self.clients
     }
 }
 
 impl AppsConfig for Single {
-    fn read(flags: &Flags<Self>) -> Result<Self, Failure> {
-        Self::resolve(flags)
-    }
-
     fn clients(&self) -> &Clients {
         &self.clients
     }
 }
 
 impl AppsConfig for Gateway {
-    fn read(flags: &Flags<Self>) -> Result<Self, Failure> {
-        Self::resolve(flags)
-    }
-
     fn clients(&self) -> &Clients {
         &self.clients
-    }
-
-    fn bus(&self) -> Option<&str> {
-        Some(self.bus.urls())
     }
 }
 
@@ -76,7 +95,7 @@ pub struct Source<C> {
 /// All settings except the apps, by name. They contain passwords, so only the names are logged.
 type Settings = BTreeMap<String, Value>;
 
-impl<C: AppsConfig> Source<C> {
+impl<C: ServerConfig> Source<C> {
     /// Reads the configuration for the first time.
     pub fn open(flags: &Flags<C>) -> Result<(C, Self), Failure> {
         let file = flags
@@ -94,15 +113,30 @@ impl<C: AppsConfig> Source<C> {
 
     /// Waits until the file changes, and returns its apps, or `None` if the new file is invalid.
     /// Never returns without a file.
-    pub async fn changed(&mut self) -> Option<Vec<AppConfig>> {
+    pub async fn changed(&mut self) -> Option<Vec<AppConfig>>
+    where
+        C: AppsConfig,
+    {
+        let config = self.next("apps").await?;
+        Some(config.clients().apps.clone())
+    }
+
+    /// Only raises the conditions, for a process without apps. Never returns.
+    pub async fn report_changes(mut self) {
+        loop {
+            self.next("settings").await;
+        }
+    }
+
+    /// The next version of the file. `kept`: what an invalid one leaves unchanged, for the condition.
+    async fn next(&mut self, kept: &str) -> Option<C> {
         match &mut self.file {
             Some(file) => file.changed().await,
             None => std::future::pending().await,
         }
-        let read = C::read(&self.flags)
-            .and_then(|config| Ok((config.clients().apps.clone(), settings(&config)?)));
+        let read = C::read(&self.flags).and_then(|config| Ok((settings(&config)?, config)));
         match read {
-            Ok((apps, settings)) => {
+            Ok((settings, config)) => {
                 tracing::info!("the configuration file has changed");
                 let fixed = differing(&self.started, &settings);
                 conditions::clear(CONFIG_REJECTED, "");
@@ -113,10 +147,10 @@ impl<C: AppsConfig> Source<C> {
                     conditions::raise_again(RESTART_NEEDED, "", cause);
                 }
                 self.reported = fixed;
-                Some(apps)
+                Some(config)
             }
             Err(Failure { error, .. }) => {
-                let cause = format!("the apps stay as they are: {error:#}");
+                let cause = format!("the {kept} stay as they are: {error:#}");
                 conditions::raise_again(CONFIG_REJECTED, "", cause);
                 None
             }
@@ -125,7 +159,7 @@ impl<C: AppsConfig> Source<C> {
 }
 
 /// The settings of a configuration. Those in `[limits]` have names of their own.
-fn settings<C: AppsConfig>(config: &C) -> Result<Settings, Failure> {
+fn settings<C: ServerConfig>(config: &C) -> Result<Settings, Failure> {
     let all = serde_json::to_value(config).map_err(|error| Exit::Software.with(error))?;
     let mut settings = Settings::new();
     let Value::Object(all) = all else {

@@ -52,6 +52,10 @@ pub struct LiveGaps {
     pub reset: u64,
     /// Another channel had, or the gateway had missed publications that the owner does not keep any more.
     pub expired: u64,
+    /// The part of `reset` that answered the cursor of a client.
+    pub resumes_reset: u64,
+    /// The same part of `expired`.
+    pub resumes_expired: u64,
     /// The channel of the latest gap.
     pub latest: Option<ChannelKey>,
 }

@@ -126,8 +126,14 @@ impl SubscriptionMetrics {
         let mut gaps = self.live_gaps();
         match GapKind::of(&known, key, reason, resumes) {
             GapKind::Late => return gaps.late += 1,
-            GapKind::Reset => gaps.reset += 1,
-            GapKind::Loss => gaps.expired += 1,
+            GapKind::Reset => {
+                gaps.reset += 1;
+                gaps.resumes_reset += u64::from(resumes);
+            }
+            GapKind::Loss => {
+                gaps.expired += 1;
+                gaps.resumes_expired += u64::from(resumes);
+            }
         }
         gaps.latest = Some(key.clone());
     }

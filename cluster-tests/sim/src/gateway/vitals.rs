@@ -39,7 +39,7 @@ impl Vitals {
 
     /// Counts a gap for all subscribers of a channel.
     pub(super) fn count_gap(&mut self, kind: GapKind) {
-        count_gap(&mut self.problems, kind);
+        count_gap(&mut self.problems, kind, false);
     }
 
     pub(super) fn tick(&mut self, now: Timestamp) {
@@ -68,10 +68,16 @@ impl Vitals {
     }
 }
 
-pub(super) fn count_gap(problems: &mut ClientProblems, kind: GapKind) {
+pub(super) fn count_gap(problems: &mut ClientProblems, kind: GapKind, resumes: bool) {
     match kind {
         GapKind::Late => problems.late_resumes += 1,
-        GapKind::Reset => problems.gaps_reset += 1,
-        GapKind::Loss => problems.gaps_expired += 1,
+        GapKind::Reset => {
+            problems.gaps_reset += 1;
+            problems.resumes_reset += u32::from(resumes);
+        }
+        GapKind::Loss => {
+            problems.gaps_expired += 1;
+            problems.resumes_expired += u32::from(resumes);
+        }
     }
 }

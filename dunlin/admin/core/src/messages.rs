@@ -357,6 +357,13 @@ pub struct ClientProblems {
     pub gaps_reset: u32,
     /// Another channel did, or the gateway missed publications that could not be repaired.
     pub gaps_expired: u32,
+    /// The part of `gaps_reset` in which a client resumed with an epoch that its channel does not know,
+    /// except just after a crash of a single server.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub resumes_reset: u32,
+    /// The same part of `gaps_expired`.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub resumes_expired: u32,
     /// A client that cannot resume was disconnected for reading too slowly.
     pub plain_slow: u32,
     /// The gateway disconnected a client that cannot resume for a reason of its own.
@@ -364,7 +371,18 @@ pub struct ClientProblems {
 }
 
 impl ClientProblems {
-    /// Times that connected clients have missed messages for certain.
+    /// Leaves out the gaps that rest only on the cursor of a client, which anybody can invent.
+    pub fn without_unknown_epochs(self) -> Self {
+        Self {
+            gaps_reset: self.gaps_reset.saturating_sub(self.resumes_reset),
+            gaps_expired: self.gaps_expired.saturating_sub(self.resumes_expired),
+            resumes_reset: 0,
+            resumes_expired: 0,
+            ..self
+        }
+    }
+
+    /// Gaps other than late resumes, and slow clients that cannot resume.
     pub fn losses(self) -> u32 {
         self.gaps_reset
             .saturating_add(self.gaps_expired)
@@ -386,6 +404,8 @@ impl ClientProblems {
             late_resumes: self.late_resumes.wrapping_sub(old.late_resumes),
             gaps_reset: self.gaps_reset.wrapping_sub(old.gaps_reset),
             gaps_expired: self.gaps_expired.wrapping_sub(old.gaps_expired),
+            resumes_reset: self.resumes_reset.wrapping_sub(old.resumes_reset),
+            resumes_expired: self.resumes_expired.wrapping_sub(old.resumes_expired),
             plain_slow: self.plain_slow.wrapping_sub(old.plain_slow),
             plain_interrupted: self.plain_interrupted.wrapping_sub(old.plain_interrupted),
         }

@@ -25,6 +25,7 @@ const DID: &str = "Yes";
 const MAY_HAVE: &str = "Possibly";
 const BY_CHOICE: &str = "Only by choice";
 const RESET: &str = "Channels with ack = \"owner\" were reset when their node failed";
+const UNKNOWN_EPOCH: &str = "Clients resumed with an unknown epoch, but no recent loss of history is recorded. Their positions may be from before an earlier loss, or from another installation";
 
 /// Names all losses, the most urgent first. The answer is yes if any of them is certain.
 pub(super) fn missed(seen: &ClusterView<'_>, members: &Members, problems: &[Problem]) -> Answer {
@@ -38,10 +39,11 @@ pub(super) fn missed(seen: &ClusterView<'_>, members: &Members, problems: &[Prob
     let unheard = seen.gateways_owing_vitals(members);
     let is_unknown = !unheard.is_empty() || !seen.has_bus;
     let explains_resets = explains_resets(seen, members);
-    let [unexplained, by_choice] = gaps(seen, explains_resets);
+    let state_lost = state_lost(seen);
+    let [unexplained, unconfirmed, by_choice] = gaps(seen, explains_resets, state_lost.is_some());
     let [losses_of_ended, resets_of_ended] =
         gaps_of_ended(&ended, explains_resets, by_choice.is_some());
-    let mut all: Vec<Answer> = state_lost(seen)
+    let mut all: Vec<Answer> = state_lost
         .into_iter()
         .chain(of(Impact::Loss, DID))
         .collect();
@@ -68,6 +70,7 @@ pub(super) fn missed(seen: &ClusterView<'_>, members: &Members, problems: &[Prob
             Answer::new(State::Good, MAY_HAVE, why)
         }),
     );
+    all.extend(unconfirmed);
     all.extend(by_choice.into_iter().chain(resets_of_ended));
     all.extend(late_resumes(seen));
 
@@ -134,12 +137,22 @@ fn explains_resets(seen: &ClusterView<'_>, members: &Members) -> bool {
     members.standbys.is_empty() || has_failover && !recent.any(|entry| entry.is_partial_copy())
 }
 
-/// The gaps that the configuration does not explain, and those that it does.
-fn gaps(seen: &ClusterView<'_>, explains_resets: bool) -> [Option<Answer>; 2] {
+/// The gaps that the configuration does not explain, those that rest only on the cursor of a client,
+/// and those that the configuration explains. `has_lost_state`: a recorded loss confirms such cursors.
+fn gaps(
+    seen: &ClusterView<'_>,
+    explains_resets: bool,
+    has_lost_state: bool,
+) -> [Option<Answer>; 3] {
     let by_choice = |troubles: &ClientProblems| troubles.gaps_reset * u32::from(explains_resets);
     let unexplained = |troubles: &ClientProblems| {
         (troubles.gaps_reset - by_choice(troubles)).saturating_add(troubles.gaps_expired)
     };
+    let certain = |troubles: &ClientProblems| match has_lost_state {
+        true => unexplained(troubles),
+        false => unexplained(&troubles.without_unknown_epochs()),
+    };
+    let unconfirmed = |troubles: &ClientProblems| unexplained(troubles) - certain(troubles);
     let answer = |state, say, first: &str, count: &dyn Fn(&ClientProblems) -> u32| {
         let (names, gaps) = of_gateways(seen, count)?;
         let gateways = seen.board.gateways.values().map(|heard| &heard.vitals);
@@ -155,8 +168,9 @@ fn gaps(seen: &ClusterView<'_>, explains_resets: bool) -> [Option<Answer>; 2] {
             State::Bad,
             DID,
             "Subscribers have missed messages",
-            &unexplained,
+            &certain,
         ),
+        answer(State::Good, MAY_HAVE, UNKNOWN_EPOCH, &unconfirmed),
         answer(State::Good, BY_CHOICE, RESET, &by_choice),
     ]
 }
@@ -237,7 +251,10 @@ fn gaps_of_ended(
     }
     [
         (losses > 0).then(|| {
-            let times = counted(losses, "time");
+            let times = match losses {
+                1 => "once".into(),
+                _ => counted(losses, "time"),
+            };
             let why = format!("Clients missed messages {times}, at gateways that have ended.");
             Answer::new(State::Wait, DID, why)
         }),

@@ -339,6 +339,42 @@ fn gaps_are_expected_only_if_the_configuration_explains_them() {
 }
 
 #[test]
+fn an_unknown_epoch_is_a_loss_only_if_a_record_confirms_it() {
+    let mut world = World::new(3, 2);
+    let problems = &mut world.gateway("g1").last_hour;
+    (problems.gaps_reset, problems.resumes_reset) = (2, 2);
+    (problems.gaps_expired, problems.resumes_expired) = (3, 3);
+    let gaps = |count| format!("g1 announced {count} gaps in the last hour.");
+    let doubt = |count| {
+        format!(
+            "Clients resumed with an unknown epoch, but no recent loss of history is recorded. Their positions may be from before an earlier loss, or from another installation. {}",
+            gaps(count)
+        )
+    };
+    world.expect(Missed, Good, &format!("Possibly: {}", doubt(5)));
+    assert_eq!(world.headline(), "Nothing needs attention.");
+
+    world.gateway("g1").last_hour.gaps_expired += 4;
+    let loss = |count| format!("Subscribers have missed messages. {}", gaps(count));
+    world.expect(Missed, Bad, &format!("Yes: {} {}", loss(4), doubt(5)));
+
+    (world.journal).add_event(&event(EventKind::FailedOver, "n3", "n1", 400));
+    let choice = format!(
+        "Channels with ack = \"owner\" were reset when their node failed. {}",
+        gaps(2)
+    );
+    world.expect(
+        Missed,
+        Bad,
+        &format!("Yes: {} {} {choice}", loss(4), doubt(3)),
+    );
+
+    (world.journal).add_event(&event(EventKind::StateLost, "n3", "n1", 300));
+    let record = "Channels have lost their history. All copies of 4 shards were lost 5 min ago. Subscribers received a gap.";
+    world.expect(Missed, Bad, &format!("Yes: {record} {} {choice}", loss(7)));
+}
+
+#[test]
 fn resets_stay_a_choice_when_their_gateway_has_ended() {
     let mut world = World::new(3, 2);
     let clients = crate::messages::Clients {
