@@ -21,6 +21,7 @@ use proto_bus::conditions::{self, of_nodes};
 use quinn::{
     ClientConfig, Connection, Endpoint, EndpointConfig, ServerConfig, TransportConfig, VarInt,
 };
+use quinn_proto::HashedConnectionIdGenerator;
 use rustls::pki_types::CertificateDer;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{sleep, timeout};
@@ -159,6 +160,19 @@ fn is_usable(way: &watch::Receiver<ConnectionState>) -> bool {
     }
 }
 
+/// Nodes that have a connection to an earlier process with the same key learn at once that it has
+/// ended, instead of after a timeout: RFC 9000, section 10.3.
+fn endpoint_config(reset_key: &[u8; 32]) -> EndpointConfig {
+    let reset_key = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, reset_key);
+    // An endpoint resets only connections whose ids it recognises, so their key must survive too.
+    let derived = ring::hmac::sign(&reset_key, b"connection ids");
+    let id_key = derived.as_ref().first_chunk().expect("a tag has 32 bytes");
+    let id_key = u64::from_le_bytes(*id_key);
+    let mut config = EndpointConfig::new(Arc::new(reset_key));
+    config.cid_generator(move || Box::new(HashedConnectionIdGenerator::from_key(id_key)));
+    config
+}
+
 impl Peers {
     /// Begins to listen. Must be called in a runtime.
     pub(crate) fn bind(
@@ -180,11 +194,8 @@ impl Peers {
             .max_concurrent_uni_streams(VarInt::from_u32(0));
         let transport = Arc::new(transport);
         let (client, server) = configured(tls, &transport);
-        // Nodes that have a connection to an earlier process at this address learn at once
-        // that it has ended, instead of after a timeout: RFC 9000, section 10.3.
-        let reset_key = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, reset_key);
         let endpoint = Endpoint::new(
-            EndpointConfig::new(Arc::new(reset_key)),
+            endpoint_config(reset_key),
             Some(server),
             std::net::UdpSocket::bind(address)?,
             Arc::new(runtime::Runtime),

@@ -9,7 +9,7 @@ use cluster_tests::cluster::Cluster;
 use cluster_tests::probes::Probes;
 use cluster_tests::proxy::{Direction, UdpProxy};
 use cluster_tests::verify::{Load, Verify, is_soak, times};
-use cluster_tests::{SETTLES, crowd, eventually_within, pace};
+use cluster_tests::{SETTLES, crowd, eventually, eventually_within, pace};
 use futures_util::future::try_join_all;
 use serde_json::json;
 use tokio::time::Instant;
@@ -189,8 +189,13 @@ async fn a_node_that_keeps_crashing_is_named() -> Result<()> {
     cluster.protected().await;
     let (leader, victim) = (cluster.leader().await?, cluster.victim(1).await?);
     for _ in 0..3 {
+        // The leader must replace an owner, but it may miss a short absence of a node without shards.
+        eventually("the node owns a shard", async || {
+            let owned = metric_at(&cluster.node(&victim).admin, "dunlin_shards_owned", &[]).await;
+            owned.ok().filter(|owned| *owned > 0.0)
+        })
+        .await;
         cluster.kill_node(&victim).await?;
-        pace(Duration::from_secs(1)).await;
         cluster.add_node(&victim, &[]).await?;
         cluster.ready().await;
     }

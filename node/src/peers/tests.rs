@@ -60,26 +60,66 @@ impl Relay {
     }
 }
 
-/// A client and a server that trust each other.
-fn endpoints() -> (Endpoint, Endpoint) {
+/// A client, and the configuration of a server that it trusts.
+fn client_and_server() -> (Endpoint, ServerConfig) {
     let own = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
     let certificate = own.cert.der().clone();
     let key = PrivatePkcs8KeyDer::from(own.signing_key.serialize_der());
     let config = ServerConfig::with_single_cert(vec![certificate.clone()], key.into());
     let any = (Ipv4Addr::LOCALHOST, 0).into();
-    let server = Endpoint::server(config.unwrap(), any).unwrap();
     let mut roots = rustls::RootCertStore::empty();
     roots.add(certificate).unwrap();
     let mut client = Endpoint::client(any).unwrap();
     client
         .set_default_client_config(ClientConfig::with_root_certificates(Arc::new(roots)).unwrap());
-    (client, server)
+    (client, config.unwrap())
+}
+
+#[tokio::test]
+async fn a_restarted_node_resets_the_connections_of_its_crashed_process() {
+    let (client, config) = client_and_server();
+    let socket = std::net::UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+    let address = socket.local_addr().unwrap();
+    let start = Arc::new(move || {
+        let (socket, runtime) = (socket.try_clone().unwrap(), Arc::new(quinn::TokioRuntime));
+        Endpoint::new(
+            endpoint_config(&[7; 32]),
+            Some(config.clone()),
+            socket,
+            runtime,
+        )
+        .unwrap()
+    });
+    let start_first = Arc::clone(&start);
+    // Its runtime ends before the connection is dropped, so it closes nothing.
+    let crashes = tokio::task::spawn_blocking(move || {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build();
+        runtime
+            .unwrap()
+            .block_on(async { start_first().accept().await.unwrap().await.unwrap() })
+    });
+    let connection = client.connect(address, "localhost").unwrap().await.unwrap();
+    let _crashed = crashes.await.unwrap();
+    let _restarted = start();
+    for _ in 0..200 {
+        if connection.send_datagram(vec![0; 100].into()).is_err() {
+            break;
+        }
+        sleep(Duration::from_millis(50)).await;
+    }
+    assert_eq!(
+        connection.close_reason(),
+        Some(quinn::ConnectionError::Reset)
+    );
 }
 
 /// Data that is repeated on a slow connection, and therefore arrives twice, is read once.
 #[tokio::test]
 async fn a_call_that_comes_twice_is_read_once() {
-    let (client, server) = endpoints();
+    let (client, config) = client_and_server();
+    let server = Endpoint::server(config, (Ipv4Addr::LOCALHOST, 0).into()).unwrap();
     let relay = Relay::start(server.local_addr().unwrap()).await;
     let (here, there) = tokio::join!(
         async {
