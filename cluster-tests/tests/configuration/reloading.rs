@@ -180,7 +180,9 @@ async fn a_node_reports_a_changed_or_invalid_file() -> Result<()> {
     let folder = Folder::new()?;
     let write = |text| folder.file("node.toml", text);
     let file = write("disk_wait_s = 60\n")?;
-    let mut cluster = Cluster::empty(&["n1"]).await?;
+    let mut cluster = Cluster::empty(&["n1", "n2", "n3"]).await?;
+    cluster.add_node("n2", &[]).await?;
+    cluster.add_node("n3", &[]).await?;
     let mut command = cluster.node_command("n1", &["--config"]).await?;
     command.arg(file);
     cluster.add_node_by("n1", command).await?;
@@ -189,7 +191,15 @@ async fn a_node_reports_a_changed_or_invalid_file() -> Result<()> {
     let admin = &cluster.gateway("g1").admin;
 
     write("disk_wait_s = \n")?;
-    status_says(admin, &["file is not valid", "the settings stay"]).await;
+    status_says(
+        admin,
+        &[
+            "file is not valid",
+            "the settings stay",
+            "n1 would not start",
+        ],
+    )
+    .await;
     write("disk_wait_s = 90\n")?;
     status_says(admin, &["not in force", "differs in disk_wait_s"]).await;
     status_drops(admin, "file is not valid").await;

@@ -83,6 +83,29 @@ async fn status_explains_gaps_with_a_crash_of_the_server() -> Result<()> {
 }
 
 #[tokio::test]
+async fn a_gateway_reports_a_loss_from_before_the_last_start_of_every_node() -> Result<()> {
+    const LOST: &str = "All copies of 64 shards were lost";
+    let mut cluster = Cluster::start().await?;
+    let nodes = ["n1", "n2", "n3"];
+    for node in nodes {
+        cluster.kill_node(node).await?;
+    }
+    for node in nodes {
+        cluster.add_node(node, &[]).await?;
+    }
+    cluster.ready().await;
+    for node in nodes {
+        cluster.protected().await;
+        let mut process = cluster.nodes.remove(node).context("it runs")?;
+        process.terminate().await?;
+        cluster.add_node(node, &[]).await?;
+        cluster.ready().await;
+    }
+    status_says(&cluster.gateway("g1").admin, &[LOST]).await;
+    Ok(())
+}
+
+#[tokio::test]
 async fn an_invented_position_is_no_certain_loss() -> Result<()> {
     let place = Single::new()?;
     let server = place.start("").await?;

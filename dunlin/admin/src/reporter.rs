@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use admin_core::deliveries::DeliveryMeter;
-use admin_core::journal::{Entry, NOTICED_MAX};
+use admin_core::journal::{Entry, Journal};
 use admin_core::messages::{
     APPS_MAX, BUSY_MAX, ClientProblems, Clients, GatewayNotice, MemoryVitals, Order, Process,
     Report, Task, WatchMessage,
@@ -48,8 +48,6 @@ const PATIENCE: Duration = Duration::from_millis(200);
 const NEW: Duration = Duration::from_secs(10);
 /// Requests count as failing for this long after the last failure, for the length of an outage.
 const FAILING: Duration = Duration::from_secs(2);
-/// Most events in the vitals of the leader, and their highest age.
-const EVENTS: (usize, Duration) = (NOTICED_MAX, Duration::from_secs(3_600));
 
 /// The parts of a process that are measured.
 #[derive(Default)]
@@ -302,6 +300,7 @@ impl Reporter {
                         plain: reading.plain as u32,
                         losses: problems.losses(),
                         resets: problems.gaps_reset,
+                        resume_gaps: self.gateway.vitals.last_hour.resume_gaps(),
                         leave_within_s: stops.then_some(drain.as_secs() as u32),
                     },
                 }
@@ -370,7 +369,8 @@ impl Reporter {
             (vitals.jobs_failed, vitals.webhooks_fail) = part.metrics.jobs.failures();
             vitals.process = self.process.clone();
             vitals.conditions = conditions::current();
-            vitals.events = events(&self.admin, part);
+            vitals.events = events(&self.admin, part, Journal::recent_notices);
+            vitals.failures = events(&self.admin, part, Journal::recent_failures);
             let busiest = self.admin.inspector.ask(Question::Busiest {
                 node: part.name.clone(),
             });
@@ -431,23 +431,18 @@ impl Reporter {
     }
 }
 
-/// The latest events that come from notices, if this node leads.
-fn events(admin: &Admin, part: &NodePart) -> Vec<Entry> {
+/// The recent entries of one kind for gateways, if this node leads.
+fn events(
+    admin: &Admin,
+    part: &NodePart,
+    recent: fn(&Journal, UnixTime) -> Vec<Entry>,
+) -> Vec<Entry> {
     let is_leader = (part.view.snapshot.borrow().members.iter())
         .any(|node| node.name == part.name && leads(node));
-    let (journal, now) = (admin.journal.borrow(), UnixTime::now());
-    let recent = journal
-        .entries()
-        .iter()
-        .rev()
-        .take_while(|entry| is_leader && now.since(entry.at) < EVENTS.1);
-    let mut events: Vec<_> = recent
-        .filter(|entry| entry.is_noticed())
-        .take(EVENTS.0)
-        .cloned()
-        .collect();
-    events.reverse();
-    events
+    match is_leader {
+        true => recent(&admin.journal.borrow(), UnixTime::now()),
+        false => Vec::new(),
+    }
 }
 
 fn memory_totals(reading: node::MemoryReading) -> MemoryVitals {

@@ -247,6 +247,12 @@ impl NodeAnswers {
                 Err(why.unwrap_or_else(|| "the answer was not understood".into()))
             }
         };
+        if admin.role == Role::Gateway {
+            let board = admin.watcher.board();
+            for vitals in board.nodes.values().filter_map(|heard| heard.fresh()) {
+                journal.add_failures(&vitals.failures);
+            }
+        }
         Self { members, journal }
     }
 

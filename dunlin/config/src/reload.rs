@@ -14,6 +14,9 @@ use super::indirect::{self, FileWatcher};
 use super::{Clients, Dev, Gateway, Node, Single};
 use crate::exit::{Exit, Failure};
 
+/// Apps apply at once, and a running member has found its cluster already.
+const NEED_NO_RESTART: [&str; 3] = ["apps", "join", "bootstrap_expect"];
+
 /// The configuration of a running process.
 pub trait ServerConfig: Config + Clone + Serialize + Send + Sync + 'static {
     /// Combines and checks the file, the environment and the flags.
@@ -86,13 +89,13 @@ pub struct Source<C> {
     flags: Flags<C>,
     /// `None`: there is no file.
     file: Option<FileWatcher>,
-    /// The settings with which the server was started, except the apps.
+    /// The settings with which the server was started.
     started: Settings,
     /// The settings that are reported as needing a restart.
     reported: Vec<String>,
 }
 
-/// All settings except the apps, by name. They contain passwords, so only the names are logged.
+/// The settings that need a restart, by name. They contain passwords, so only the names are logged.
 type Settings = BTreeMap<String, Value>;
 
 impl<C: ServerConfig> Source<C> {
@@ -167,7 +170,7 @@ fn settings<C: ServerConfig>(config: &C) -> Result<Settings, Failure> {
     };
     for (name, value) in all {
         match value {
-            _ if name == "apps" => {}
+            _ if NEED_NO_RESTART.contains(&name.as_str()) => {}
             Value::Object(section) => {
                 let section = section.into_iter();
                 settings.extend(section.map(|(key, value)| (format!("{name}.{key}"), value)));
@@ -199,6 +202,20 @@ fn differing(one: &Settings, other: &Settings) -> Vec<String> {
 mod tests {
     use super::super::file::File;
     use super::*;
+
+    #[test]
+    fn another_list_of_nodes_needs_no_restart() {
+        let settings = |text: &str| {
+            let base = "name = \"n\"\nbus = \"nats://a\"\ndata = \"d\"\ncerts = \"c\"\n";
+            let file = File::parse(&format!("{base}{text}")).expect("valid");
+            settings(&Node::from_file(&file).unwrap()).unwrap()
+        };
+        let after = settings("join = [\"a:1\", \"b:1\"]\nzone = \"z\"\n");
+        assert_eq!(
+            differing(&settings("bootstrap_expect = 1\n"), &after),
+            ["zone"]
+        );
+    }
 
     #[test]
     fn settings_that_need_a_restart_are_named() {

@@ -13,8 +13,9 @@ use crate::messages::Clients;
 
 /// Most entries. The oldest are dropped.
 pub const ENTRIES_MAX: usize = 1_000;
-/// Most [noticed](Entry::is_noticed) entries that the leader passes on to gateways.
-pub const NOTICED_MAX: usize = 64;
+/// Most entries of one kind that the leader passes on to gateways, and their highest age.
+pub(crate) const NOTICED_MAX: usize = 64;
+const PASSED_ON_FOR: Duration = Duration::from_secs(3_600);
 /// Moves between the same nodes are one entry if they are this close.
 const TOGETHER: Duration = Duration::from_secs(10);
 /// A node that was silent for less has not failed by its silence.
@@ -157,6 +158,16 @@ impl Entry {
         }
     }
 
+    /// For a change of members or owners: its kind, and the nodes before and after it.
+    fn change(&self) -> Option<(EventKind, Option<&NodeRef>, Option<&NodeRef>)> {
+        match &self.what {
+            EventDetails::Cluster { kind, from, to, .. } => {
+                Some((*kind, from.as_ref(), to.as_ref()))
+            }
+            _ => None,
+        }
+    }
+
     pub(crate) fn is_failure(&self) -> bool {
         self.is(EventKind::FailedOver) || self.is(EventKind::StateLost)
     }
@@ -235,6 +246,39 @@ impl Journal {
             *shards = shards.saturating_add(self.0.remove(place).shards() as u32);
         }
         self.add(entry);
+    }
+
+    /// The [noticed](Entry::is_noticed) entries for gateways, the oldest first.
+    pub fn recent_notices(&self, now: UnixTime) -> Vec<Entry> {
+        self.recent(now, Entry::is_noticed)
+    }
+
+    /// The entries that explain gaps. A gateway also asks a node for events, but that answer ends at
+    /// the node's last start.
+    pub fn recent_failures(&self, now: UnixTime) -> Vec<Entry> {
+        [
+            EventKind::StateLost,
+            EventKind::FailedOver,
+            EventKind::Restored,
+        ]
+        .map(|kind| self.recent(now, |entry| entry.is(kind)))
+        .concat()
+    }
+
+    fn recent(&self, now: UnixTime, is_wanted: impl Fn(&Entry) -> bool) -> Vec<Entry> {
+        let recent = (self.0.iter().rev()).take_while(|entry| now.since(entry.at) < PASSED_ON_FOR);
+        let wanted = recent.filter(|entry| is_wanted(entry)).take(NOTICED_MAX);
+        let mut entries: Vec<_> = wanted.cloned().collect();
+        entries.reverse();
+        entries
+    }
+
+    /// Adds the [failures](Self::recent_failures) of another journal that this one lacks. Nodes see
+    /// the same change at different times and in different parts, so only its owners are compared.
+    pub fn add_failures(&mut self, failures: &[Entry]) {
+        let is_known = |entry: &Entry| self.0.iter().any(|own| own.change() == entry.change());
+        let new = Vec::from_iter(failures.iter().filter(|entry| !is_known(entry)));
+        new.into_iter().for_each(|entry| self.add(entry.clone()));
     }
 
     /// Inserts the [partial copies](Entry::partial_copy) into a node's events, the latest first.
@@ -399,6 +443,21 @@ mod tests {
             STORED.replace('\n', "\r\n")
         );
         assert_eq!(Journal::decode(&edited), (journal, 1));
+    }
+
+    #[test]
+    fn recent_failures_of_the_leader_are_added_once() {
+        use crate::world::event;
+        let loss = |to, secs| event(EventKind::StateLost, "n3", to, secs);
+        let (mut leader, mut gateway) = (Journal::default(), Journal::default());
+        for (to, secs) in [("n4", 3_600), ("n1", 50), ("n1", 49), ("n2", 30)] {
+            leader.add_event(&loss(to, secs));
+        }
+        leader.add_event(&event(EventKind::Moved, "n1", "n2", 10));
+        gateway.add_event(&loss("n2", 29));
+        gateway.add_failures(&leader.recent_failures(loss("", 0).at));
+        let expected = [loss("n1", 50), loss("n1", 49), loss("n2", 29)];
+        assert_eq!(gateway.entries(), expected.each_ref().map(Entry::from));
     }
 
     #[test]

@@ -92,6 +92,9 @@ pub struct Clients {
     /// Those of the losses that were [resets](ClientProblems::gaps_reset). Version 0.2.0 does not report it.
     #[serde(skip_serializing_if = "is_zero")]
     pub resets: u32,
+    /// Gaps in the last hour that answered the cursor of a client, and are not among the losses.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub resume_gaps: u32,
     /// Seconds from the announcement of a stop until the last of them is disconnected. Only a gateway
     /// that stops reports it, and not in version 0.2.0.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -229,6 +232,10 @@ pub struct NodeVitals {
     /// From the leader, for gateways, which record none: the latest events of gateways and outages.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub events: Vec<Entry>,
+    /// Likewise the [recent failures](crate::journal::Journal::recent_failures) of owners. They are
+    /// not in `events`, because gateways of 0.2.0 would count them twice.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub failures: Vec<Entry>,
     /// `None` from a release that does not report it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shards: Option<ShardVitals>,
@@ -380,6 +387,13 @@ impl ClientProblems {
             resumes_expired: 0,
             ..self
         }
+    }
+
+    /// Resumes that were late, or had an unknown epoch.
+    pub fn resume_gaps(self) -> u32 {
+        self.late_resumes
+            .saturating_add(self.resumes_reset)
+            .saturating_add(self.resumes_expired)
     }
 
     /// Gaps other than late resumes, and slow clients that cannot resume.

@@ -25,7 +25,7 @@ const DID: &str = "Yes";
 const MAY_HAVE: &str = "Possibly";
 const BY_CHOICE: &str = "Only by choice";
 const RESET: &str = "Channels with ack = \"owner\" were reset when their node failed";
-const UNKNOWN_EPOCH: &str = "Clients resumed with an unknown epoch, but no recent loss of history is recorded. Their positions may be from before an earlier loss, or from another installation";
+const UNKNOWN_EPOCH: &str = "Clients resumed with an unknown epoch. Their positions may be from before a loss of history, or from another installation";
 
 /// Names all losses, the most urgent first. The answer is yes if any of them is certain.
 pub(super) fn missed(seen: &ClusterView<'_>, members: &Members, problems: &[Problem]) -> Answer {
@@ -70,7 +70,7 @@ pub(super) fn missed(seen: &ClusterView<'_>, members: &Members, problems: &[Prob
             Answer::new(State::Good, MAY_HAVE, why)
         }),
     );
-    all.extend(unconfirmed);
+    all.extend(unconfirmed.into_iter().chain(resume_gaps_of_ended(&ended)));
     all.extend(by_choice.into_iter().chain(resets_of_ended));
     all.extend(late_resumes(seen));
 
@@ -128,11 +128,13 @@ fn state_lost(seen: &ClusterView<'_>) -> Option<Answer> {
     Some(Answer::new(State::Bad, DID, why).with_alert(alerts::HISTORY_LOST))
 }
 
-/// Whether the channels that are not replicated were reset by choice: in a failover, or in the start of
-/// a single server.
+/// Whether the channels that are not replicated were reset by choice: in a failover, in a return from
+/// disk, or in the start of a single server.
 fn explains_resets(seen: &ClusterView<'_>, members: &Members) -> bool {
     let mut recent = (seen.journal.iter()).filter(|entry| seen.now.since(entry.at) < RECENT);
-    let has_failover = recent.clone().any(|entry| entry.is(EventKind::FailedOver));
+    let has_failover = recent
+        .clone()
+        .any(|entry| entry.is(EventKind::FailedOver) || entry.is(EventKind::Restored));
     // A failover to a partial copy also resets channels that are replicated.
     members.standbys.is_empty() || has_failover && !recent.any(|entry| entry.is_partial_copy())
 }
@@ -235,6 +237,21 @@ fn locked_out(seen: &ClusterView<'_>, ended: &[EndedGateway<'_>]) -> Option<Answ
         names_or_count(&Vec::from_iter(names), "gateway"),
     );
     Some(Answer::new(State::Wait, MAY_HAVE, why))
+}
+
+/// Their notices do not say whether these clients were late, or had an unknown epoch.
+fn resume_gaps_of_ended(ended: &[EndedGateway<'_>]) -> Option<Answer> {
+    let gaps: u64 = ended
+        .iter()
+        .map(|gateway| u64::from(gateway.clients.resume_gaps))
+        .sum();
+    (gaps > 0).then(|| {
+        let why = format!(
+            "{} resumed with a gap, at gateways that have ended.",
+            counted(gaps, "subscriber")
+        );
+        Answer::new(State::Good, MAY_HAVE, why)
+    })
 }
 
 /// Like [`gaps`], for the gateways that have ended. `has_named_reset`: that answer gives the cause already.

@@ -156,6 +156,12 @@ pub(super) fn restart(seen: &ClusterView<'_>, members: &Members, served: &Answer
         let why = format!("{} {} moving to another node.", shards(moving), are(moving));
         return Answer::new(State::Wait, "Not yet", why);
     }
+    // A stop looks like a drain until the vitals of the node cease.
+    let leaving = members.names(|node| seen.has_just_stopped(node) && !seen.restarts(node));
+    if !leaving.is_empty() {
+        let why = format!("{} may be stopping.", list(&leaving));
+        return Answer::new(State::Wait, "Not yet", why);
+    }
     let doubtful = members.names(|node| {
         seen.responds(node)
             && node.gossip != Liveness::Alive
@@ -166,6 +172,18 @@ pub(super) fn restart(seen: &ClusterView<'_>, members: &Members, served: &Answer
     }
     if let Some(answer) = super::memory::lack_of_room(seen, members) {
         return answer;
+    }
+    let misconfigured = members.names(|node| {
+        let vitals = seen.board.node(&node.name);
+        let mut conditions = vitals.iter().flat_map(|vitals| &vitals.conditions);
+        conditions.any(|condition| condition.name == "config_rejected")
+    });
+    if !misconfigured.is_empty() {
+        let why = format!(
+            "{} would not start again. Correct the configuration file first.",
+            list(&misconfigured)
+        );
+        return Answer::new(State::Bad, "No", why);
     }
     let why = "Every shard has two copies, and the other voters are a majority.";
     Answer::new(State::Good, "Yes, any one", why)

@@ -157,6 +157,12 @@ fn a_node_that_has_announced_its_stop_restarts() {
 }
 
 #[test]
+fn a_node_that_has_just_handed_over_its_shards_delays_the_next_restart() {
+    drained(9).expect(Restart, Wait, "Not yet: n3 may be stopping.");
+    assert_eq!(drained(10).states(), [Good; 4]);
+}
+
+#[test]
 fn an_election_after_a_planned_stop_is_expected_for_ten_seconds() {
     for (secs, headline) in [
         (9, "n3 restarts. The other nodes elect a leader."),
@@ -347,7 +353,7 @@ fn an_unknown_epoch_is_a_loss_only_if_a_record_confirms_it() {
     let gaps = |count| format!("g1 announced {count} gaps in the last hour.");
     let doubt = |count| {
         format!(
-            "Clients resumed with an unknown epoch, but no recent loss of history is recorded. Their positions may be from before an earlier loss, or from another installation. {}",
+            "Clients resumed with an unknown epoch. Their positions may be from before a loss of history, or from another installation. {}",
             gaps(count)
         )
     };
@@ -374,14 +380,8 @@ fn an_unknown_epoch_is_a_loss_only_if_a_record_confirms_it() {
     world.expect(Missed, Bad, &format!("Yes: {record} {} {choice}", loss(7)));
 }
 
-#[test]
-fn resets_stay_a_choice_when_their_gateway_has_ended() {
+fn after_the_stop_of_a_gateway(clients: crate::messages::Clients) -> World {
     let mut world = World::new(3, 2);
-    let clients = crate::messages::Clients {
-        losses: 4,
-        resets: 4,
-        ..Default::default()
-    };
     world.journal.add(Entry {
         at: event(EventKind::FailedOver, "", "", 30).at,
         what: crate::journal::EventDetails::Gateway {
@@ -394,10 +394,41 @@ fn resets_stay_a_choice_when_their_gateway_has_ended() {
             clients,
         },
     });
+    world
+}
+
+#[test]
+fn gaps_of_resumes_outlive_their_gateway() {
+    let world = after_the_stop_of_a_gateway(crate::messages::Clients {
+        resume_gaps: 2,
+        ..Default::default()
+    });
+    world.expect(
+        Missed,
+        Good,
+        "Possibly: 2 subscribers resumed with a gap, at gateways that have ended.",
+    );
+}
+
+#[test]
+fn resets_stay_a_choice_when_their_gateway_has_ended() {
+    let mut world = after_the_stop_of_a_gateway(crate::messages::Clients {
+        losses: 4,
+        resets: 4,
+        ..Default::default()
+    });
     let loss = "Yes: Clients missed messages 4 times, at gateways that have ended.";
     world.expect(Missed, Wait, loss);
     (world.journal).add_event(&event(EventKind::FailedOver, "n3", "n1", 60));
     world.expect(Missed, Good, "Only by choice: Channels with ack = \"owner\" were reset when their node failed. Gateways that have ended since announced 4 gaps.");
+}
+
+#[test]
+fn a_return_from_disk_explains_resets() {
+    let mut world = World::new(3, 2);
+    world.gateway("g1").last_hour.gaps_reset = 1;
+    (world.journal).add_event(&event(EventKind::Restored, "n1", "n1", 60));
+    world.expect(Missed, Good, "Only by choice: Channels with ack = \"owner\" were reset when their node failed. g1 announced 1 gap in the last hour.");
 }
 
 #[test]
