@@ -4,6 +4,7 @@ use std::cell::Cell;
 
 use cluster_tests::client::Pusher;
 use cluster_tests::cluster::Cluster;
+use cluster_tests::process::command;
 use futures_util::{TryStreamExt, stream};
 use rustls::version::TLS13;
 
@@ -40,11 +41,17 @@ async fn an_idle_client_takes_at_most_9_kib_more_than_without_tls() -> Result<()
     const CLIENTS: usize = 400;
     let resident_kib = |server: &Dev| anyhow::Ok(server.usage()?.anonymous_bytes / 1_024);
     let certificate = Certificate::new()?;
-    let workers = ["--workers", "2"];
-    let encrypted = certificate.serve(&workers).await?;
-    let plain = Dev::start_with(workers).await?;
+    let start = async |arguments: &[String]| {
+        let mut command = command(["dev", "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0"]);
+        command.args(["--workers", "2"]).args(arguments);
+        // The free memory that the allocator keeps varies by 1 KiB for each of these few clients.
+        command.env("_RJEM_MALLOC_CONF", "dirty_decay_ms:0,tcache:false");
+        Dev::start_command(command).await
+    };
+    let encrypted = start(&certificate.arguments()?).await?;
+    let plain = start(&[]).await?;
     let (mut with, mut without, mut differences) = (Vec::new(), Vec::new(), Vec::new());
-    // The first round fills the caches of the allocator and of sessions.
+    // The first round fills the cache of sessions.
     for _ in 0..2 {
         with.push(crowd(&certificate, &encrypted, CLIENTS).await?);
         for _ in 0..CLIENTS {
