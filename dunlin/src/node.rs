@@ -96,9 +96,11 @@ async fn serve(
         "revision": config.revision,
     });
     let ready = readiness(&member, bus, shutdown.clone());
+    let events = journal::load(&config.storage.data);
+    let absence = journal::Absence::after(&events);
     let mut admin = Admin {
         nodes: Some(Arc::new(member.clone())),
-        journal: watch::Sender::new(journal::load(&config.storage.data)),
+        journal: watch::Sender::new(events),
         tenants: Some(tenants),
         ..host.admin(Role::Node, status, ready, Arc::new(member.clone()))
     };
@@ -124,7 +126,12 @@ async fn serve(
         Ok(None) => Ok(true),
         Err(error) => Err(failed(error)),
         Ok(Some(me)) => {
-            tokio::spawn(journal::record(admin, Arc::clone(&membership), me.clone()));
+            tokio::spawn(journal::record(
+                admin,
+                Arc::clone(&membership),
+                me.clone(),
+                absence,
+            ));
             let kept = membership.take_saved().map_err(failed)?;
             match prepared.start(me.clone(), kept, shutdown).await {
                 Err(failure) => Err(failure),

@@ -572,7 +572,10 @@ impl Driver {
         let members = members.map(|member| (member.raft_id, member.address.as_str()));
         self.host.addresses.set_members(members);
         self.host.update_gossip(cluster);
-        self.shown.publish(cluster, status, gossip);
+        // A former single server gets its shards empty, but then claims their state.
+        let is_imported = self.host.origin().is_some();
+        let starting = (!is_imported).then(|| self.host.registration());
+        self.shown.publish(cluster, status, gossip, starting);
         let targets = Arc::clone(&self.shown.snapshot.borrow().targets);
         self.host.metrics.observe(cluster, &targets, status, gossip);
     }

@@ -83,7 +83,7 @@ async fn status_explains_gaps_with_a_crash_of_the_server() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_gateway_reports_a_loss_from_before_the_last_start_of_every_node() -> Result<()> {
+async fn all_processes_report_a_loss_from_before_the_last_start_of_every_node() -> Result<()> {
     const LOST: &str = "All copies of 64 shards were lost";
     let mut cluster = Cluster::start().await?;
     let nodes = ["n1", "n2", "n3"];
@@ -101,7 +101,9 @@ async fn a_gateway_reports_a_loss_from_before_the_last_start_of_every_node() -> 
         cluster.add_node(node, &[]).await?;
         cluster.ready().await;
     }
-    status_says(&cluster.gateway("g1").admin, &[LOST]).await;
+    for admin in cluster.admins().values() {
+        status_says(admin, &[LOST]).await;
+    }
     Ok(())
 }
 

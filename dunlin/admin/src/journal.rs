@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
+pub use admin_core::journal::Absence;
 use admin_core::journal::{Entry, Journal, Observation, Recorder};
 use admin_core::messages::Order;
 use admin_core::seen::leads;
@@ -26,8 +27,6 @@ use super::Admin;
 const FILE: &str = "events.jsonl";
 /// Time between two looks at the bus, and between two writes.
 const PERIOD: Duration = Duration::from_secs(1);
-/// Nodes notice an event within this time of each other, in microseconds.
-const SPREAD_US: u64 = 250_000;
 
 /// Reads the journal of a node. The node works without it, so a problem is only logged.
 pub fn load(data: &Path) -> Journal {
@@ -80,20 +79,11 @@ fn replace(path: &Path, text: &str) -> std::io::Result<()> {
 }
 
 /// Records events from the registration of a node until its membership ends.
-pub async fn record(admin: Admin, membership: Arc<Membership>, me: NodeRef) {
+pub async fn record(admin: Admin, membership: Arc<Membership>, me: NodeRef, mut absence: Absence) {
     let mut snapshots = membership.view.snapshot.clone();
     let mut gone = Arc::clone(&snapshots.borrow().agreed.gone);
     let mut recorder = Recorder::new(me.id.clone());
-    let last = admin
-        .journal
-        .borrow()
-        .entries()
-        .last()
-        .map(|entry| entry.at);
     let started = UnixTime::now();
-    let mut absence = Some(UnixTime(
-        last.map_or(0, |at| at.0.saturating_add(SPREAD_US)),
-    ));
     admin
         .journal
         .send_modify(|journal| journal.add(Entry::started(started, me.clone())));
@@ -105,19 +95,10 @@ pub async fn record(admin: Admin, membership: Arc<Membership>, me: NodeRef) {
             .iter()
             .filter(|node| node.name != me.id && node.gossip == Liveness::Alive);
         if let Some(oldest) = others.min_by_key(|node| node.incarnation)
-            && let Some(after) = absence.take_if(|_| has_bus)
+            && has_bus
+            && let Some(order) = absence.request(UnixTime::now(), started, &me.id, &oldest.name)
         {
-            let (by, from) = (me.id.clone(), oldest.name.clone());
-            admin.relay.send(
-                Address::Orders,
-                &Order::Recall {
-                    by,
-                    from,
-                    after,
-                    before: started,
-                    reads_notices: true,
-                },
-            );
+            admin.relay.send(Address::Orders, &order);
         }
         // With the bus, so that the other processes learn of it too.
         if has_bus && let shards @ 1.. = membership.take_partial_shards() {
@@ -170,18 +151,16 @@ pub(super) fn receive(admin: &Admin, me: Option<&NodeId>, order: Order) {
             after,
             before,
             reads_notices,
+            reads_fences,
         } if Some(&from) == me => {
-            let mut entries = admin.journal.borrow().entries().to_vec();
-            entries.retain(|entry| (after..before).contains(&entry.at));
-            entries.retain(|entry| reads_notices || !entry.is_noticed());
+            let entries =
+                (admin.journal.borrow()).recall(after..before, reads_notices, reads_fences);
             admin
                 .relay
                 .send(Address::Orders, &Order::Recalled { to: by, entries });
         }
         Order::Recalled { to, entries } if Some(&to) == me => {
-            admin
-                .journal
-                .send_modify(|journal| entries.into_iter().for_each(|entry| journal.add(entry)));
+            admin.journal.send_modify(|journal| journal.merge(&entries));
         }
         _ => {}
     }

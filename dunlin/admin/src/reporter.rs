@@ -98,9 +98,6 @@ struct Reporter {
     namespaces: NamespaceReview,
     /// When the process was ready for the first time.
     ready_at: Option<Timestamp>,
-    /// The totals of resumes with an unknown epoch, at the last report of a crash of this server.
-    /// The crash confirms these gaps.
-    resumes_after_crash: [u64; 2],
 }
 
 /// Runs until it is dropped. `address` is the admin address.
@@ -129,7 +126,6 @@ pub(super) async fn run(admin: Admin, parts: Parts, address: String) {
         notices: Notices::default(),
         namespaces: NamespaceReview::default(),
         ready_at: None,
-        resumes_after_crash: [0; 2],
     };
     let mut ticks = interval(PERIOD);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
@@ -172,7 +168,7 @@ pub(super) async fn run(admin: Admin, parts: Parts, address: String) {
                 Order::Errand(request) => super::errands::receive(&reporter.admin, request),
                 Order::Apps(page) => reporter.send_to_follower(Mail::Page(page)),
                 order => {
-                    if matches!(order, Order::Recall { .. }) {
+                    if matches!(order, Order::Recall { after, before, .. } if after != before) {
                         reporter.notices.sent.forget();
                     }
                     reporter.perform(order);
@@ -224,13 +220,8 @@ impl Reporter {
         }
         if let Some(part) = &self.parts.gateway {
             let reading = part.metrics.read();
-            let resumes = [reading.gaps.resumes_reset, reading.gaps.resumes_expired];
-            if reports_crash(&conditions::current()) {
-                self.resumes_after_crash = resumes;
-            }
-            let [resumes_reset, resumes_expired] =
-                [0, 1].map(|at| (resumes[at] - self.resumes_after_crash[at]) as u32);
             let totals = GatewayTotals {
+                follows_crash: reports_crash(&conditions::current()),
                 clients: reading.clients as u32,
                 delivered: reading.delivered,
                 delay: durations(&reading.delay),
@@ -241,8 +232,8 @@ impl Reporter {
                     late_resumes: reading.late_resumes as u32,
                     gaps_reset: reading.gaps.reset as u32,
                     gaps_expired: reading.gaps.expired as u32,
-                    resumes_reset,
-                    resumes_expired,
+                    resumes_reset: reading.gaps.resumes_reset as u32,
+                    resumes_expired: reading.gaps.resumes_expired as u32,
                     plain_slow: reading.plain_slow as u32,
                     plain_interrupted: reading.plain_interrupted as u32,
                 },

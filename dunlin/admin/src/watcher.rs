@@ -250,7 +250,7 @@ impl NodeAnswers {
         if admin.role == Role::Gateway {
             let board = admin.watcher.board();
             for vitals in board.nodes.values().filter_map(|heard| heard.fresh()) {
-                journal.add_failures(&vitals.failures);
+                journal.merge(&vitals.failures);
             }
         }
         Self { members, journal }

@@ -12,7 +12,7 @@ use crate::core::cluster::events;
 use crate::core::cluster::gossip::{GossipStates, given_up};
 use crate::core::cluster::placement;
 use crate::core::cluster::raft_status::RaftStatus;
-use crate::core::cluster::{Cluster, inspection};
+use crate::core::cluster::{Cluster, Registration, inspection};
 
 /// The senders of what is watched.
 pub(super) struct StatePublisher {
@@ -21,12 +21,14 @@ pub(super) struct StatePublisher {
 }
 
 impl StatePublisher {
-    /// Replaces the snapshot, if anything has changed.
+    /// Replaces the snapshot, if anything has changed. `starting` is the node whose losses count before
+    /// its phase is `Registered`.
     pub(super) fn publish(
         &self,
         cluster: &Arc<Cluster>,
         status: &RaftStatus,
         gossip: &GossipStates,
+        starting: Option<Registration>,
     ) {
         let before = Arc::clone(&self.snapshot.borrow());
         let is_same = Arc::ptr_eq(&before.cluster, cluster);
@@ -51,9 +53,11 @@ impl StatePublisher {
             next.set_catalog(&cluster.catalog);
             next.agreed = agreed(&before, cluster);
             // Operators see only the events since the registration.
+            let (events, now) = (Arc::make_mut(&mut next.events), UnixTime::now());
             if matches!(*self.phase.borrow(), Phase::Registered(_)) {
-                let events = Arc::make_mut(&mut next.events);
-                events::record(events, UnixTime::now(), &before.cluster, cluster);
+                events::record(events, now, &before.cluster, cluster);
+            } else if let Some(me) = starting {
+                events::record_early_losses(events, now, &before.cluster, cluster, &me);
             }
         }
         let is_unchanged = is_same

@@ -1,6 +1,8 @@
 //! What has happened in a cluster, as one process has seen it. A node stores its journal in
 //! its data directory, as one line of JSON for each entry.
 
+mod recall;
+
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -9,6 +11,7 @@ use proto::inspection::{EventInfo, EventKind};
 use proto::time::UnixTime;
 use serde::{Deserialize, Serialize};
 
+pub use self::recall::Absence;
 use crate::messages::Clients;
 
 /// Most entries. The oldest are dropped.
@@ -20,6 +23,12 @@ const PASSED_ON_FOR: Duration = Duration::from_secs(3_600);
 const TOGETHER: Duration = Duration::from_secs(10);
 /// A node that was silent for less has not failed by its silence.
 const SILENT: Duration = Duration::from_millis(250);
+/// The ways in which shards get a new owner without a planned move.
+const TAKEOVERS: [EventKind; 3] = [
+    EventKind::StateLost,
+    EventKind::FailedOver,
+    EventKind::Restored,
+];
 
 /// One event.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,6 +47,9 @@ pub enum EventDetails {
         from: Option<NodeRef>,
         to: Option<NodeRef>,
         shards: u32,
+        /// Of the new owner, after a failure. It is the same at all nodes. Version 0.2.0 has none.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        fence: Option<u64>,
     },
     /// The last beat of a node before its failover.
     LastBeat(NodeId),
@@ -92,9 +104,10 @@ impl From<&EventInfo> for Entry {
             from,
             to,
             shards,
-            ..
+            version,
         } = event.clone();
         let what = EventDetails::Cluster {
+            fence: (TAKEOVERS.contains(&kind) && from.is_some()).then_some(version),
             kind,
             from,
             to,
@@ -112,6 +125,7 @@ impl Entry {
             from: None,
             to: Some(node),
             shards: 0,
+            fence: None,
         };
         Self { at, what }
     }
@@ -124,6 +138,7 @@ impl Entry {
             from: None,
             to: Some(node),
             shards,
+            fence: None,
         };
         Self { at, what }
     }
@@ -158,12 +173,20 @@ impl Entry {
         }
     }
 
-    /// For a change of members or owners: its kind, and the nodes before and after it.
-    fn change(&self) -> Option<(EventKind, Option<&NodeRef>, Option<&NodeRef>)> {
+    /// For one of the [`TAKEOVERS`]: its kind, and the owners before and after it.
+    fn takeover(&self) -> Option<(EventKind, Option<&NodeRef>, Option<&NodeRef>)> {
         match &self.what {
-            EventDetails::Cluster { kind, from, to, .. } => {
+            EventDetails::Cluster { kind, from, to, .. } if TAKEOVERS.contains(kind) => {
                 Some((*kind, from.as_ref(), to.as_ref()))
             }
+            _ => None,
+        }
+    }
+
+    /// The fence with its owner.
+    fn fence(&self) -> Option<(u64, &NodeRef)> {
+        match &self.what {
+            EventDetails::Cluster { fence, to, .. } => fence.zip(to.as_ref()),
             _ => None,
         }
     }
@@ -256,13 +279,9 @@ impl Journal {
     /// The entries that explain gaps. A gateway also asks a node for events, but that answer ends at
     /// the node's last start.
     pub fn recent_failures(&self, now: UnixTime) -> Vec<Entry> {
-        [
-            EventKind::StateLost,
-            EventKind::FailedOver,
-            EventKind::Restored,
-        ]
-        .map(|kind| self.recent(now, |entry| entry.is(kind)))
-        .concat()
+        TAKEOVERS
+            .map(|kind| self.recent(now, |entry| entry.is(kind)))
+            .concat()
     }
 
     fn recent(&self, now: UnixTime, is_wanted: impl Fn(&Entry) -> bool) -> Vec<Entry> {
@@ -271,14 +290,6 @@ impl Journal {
         let mut entries: Vec<_> = wanted.cloned().collect();
         entries.reverse();
         entries
-    }
-
-    /// Adds the [failures](Self::recent_failures) of another journal that this one lacks. Nodes see
-    /// the same change at different times and in different parts, so only its owners are compared.
-    pub fn add_failures(&mut self, failures: &[Entry]) {
-        let is_known = |entry: &Entry| self.0.iter().any(|own| own.change() == entry.change());
-        let new = Vec::from_iter(failures.iter().filter(|entry| !is_known(entry)));
-        new.into_iter().for_each(|entry| self.add(entry.clone()));
     }
 
     /// Inserts the [partial copies](Entry::partial_copy) into a node's events, the latest first.
@@ -389,7 +400,8 @@ impl Recorder {
             .rposition(|event| Some(event) == self.last_event.as_ref());
         let events = seen.events.range(known.map_or(0, |known| known + 1)..);
         let has_events = events.len() > 0;
-        for event in events {
+        let is_recalled = Vec::from_iter(events.clone().map(|event| journal.knows(&event.into())));
+        for (event, is_recalled) in events.zip(is_recalled) {
             if let Some(node) = event
                 .from
                 .as_ref()
@@ -405,7 +417,9 @@ impl Recorder {
                     });
                 }
             }
-            journal.add_event(event);
+            if !is_recalled {
+                journal.add_event(event);
+            }
         }
         self.last_event = seen.events.back().cloned();
         if seen.one_copy == 0 && !self.failed.is_empty() {
@@ -455,7 +469,7 @@ mod tests {
         }
         leader.add_event(&event(EventKind::Moved, "n1", "n2", 10));
         gateway.add_event(&loss("n2", 29));
-        gateway.add_failures(&leader.recent_failures(loss("", 0).at));
+        gateway.merge(&leader.recent_failures(loss("", 0).at));
         let expected = [loss("n1", 50), loss("n1", 49), loss("n2", 29)];
         assert_eq!(gateway.entries(), expected.each_ref().map(Entry::from));
     }

@@ -152,6 +152,9 @@ pub enum Order {
         /// Whether it reads the events of gateways and outages.
         #[serde(default)]
         reads_notices: bool,
+        /// Whether it recognises the failures that it already has.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        reads_fences: bool,
     },
     /// The answer to `Recall`.
     Recalled { to: NodeId, entries: Vec<Entry> },

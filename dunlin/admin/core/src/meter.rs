@@ -242,6 +242,8 @@ pub struct GatewayTotals {
     pub refused_full: u64,
     /// These may wrap around.
     pub troubles: ClientProblems,
+    /// Whether this is a single server that reports a recent crash.
+    pub follows_crash: bool,
 }
 
 /// Measures a gateway.
@@ -252,6 +254,8 @@ pub struct GatewayMeter {
     troubles: Window<ClientProblems>,
     an_hour_ago: ClientProblems,
     at_last_point: ClientProblems,
+    /// The resumes with an unknown epoch that a crash confirms as losses.
+    confirmed: ClientProblems,
     refused_full: u64,
     /// The first and the last refusal of each period. Periods are at least a minute apart.
     full_periods: VecDeque<(Timestamp, Timestamp)>,
@@ -261,6 +265,11 @@ pub struct GatewayMeter {
 impl GatewayMeter {
     /// Takes the present totals.
     pub fn measure(&mut self, now: Timestamp, totals: &GatewayTotals) {
+        if totals.follows_crash {
+            self.confirmed.resumes_reset = totals.troubles.resumes_reset;
+            self.confirmed.resumes_expired = totals.troubles.resumes_expired;
+        }
+        let troubles = totals.troubles.since(self.confirmed);
         let vitals = &mut self.vitals;
         let (before, seconds) = self.totals.add(now, totals.clone());
         vitals.clients = totals.clients;
@@ -276,15 +285,12 @@ impl GatewayMeter {
                 &mut vitals.delivered_trend,
                 vitals.delivered_per_s.ceil() as u32,
             );
-            let before = std::mem::replace(&mut self.at_last_point, totals.troubles);
-            extend(
-                &mut vitals.missed_trend,
-                totals.troubles.since(before).missed(),
-            );
+            let before = std::mem::replace(&mut self.at_last_point, troubles);
+            extend(&mut vitals.missed_trend, troubles.since(before).missed());
             extend(&mut vitals.delay_trend, vitals.delay_p99_us.unwrap_or(0));
-            self.an_hour_ago = *self.troubles.add_within(HOUR, now, totals.troubles).0;
+            self.an_hour_ago = *self.troubles.add_within(HOUR, now, troubles).0;
         }
-        vitals.last_hour = totals.troubles.since(self.an_hour_ago);
+        vitals.last_hour = troubles.since(self.an_hour_ago);
         self.measure_refusals(now, totals.refused_full);
     }
 

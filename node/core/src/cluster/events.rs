@@ -7,29 +7,43 @@ use proto::id::NodeRef;
 use proto::inspection::{EventInfo, EventKind};
 use proto::time::UnixTime;
 
-use super::{Cluster, Row};
+use super::{Cluster, Registration, Row};
 
 /// Most events that are kept; the oldest are dropped.
 const EVENTS_MAX: usize = 1_024;
 
 /// Adds the differences between two states.
 pub fn record(events: &mut VecDeque<EventInfo>, at: UnixTime, before: &Cluster, after: &Cluster) {
-    let version = after.rows_version();
-    events.extend(between(before, after).map(|happened| {
-        let Change {
-            kind,
-            from,
-            to,
-            shards,
-        } = happened;
-        EventInfo {
-            at,
-            version,
-            kind,
-            from,
-            to,
-            shards,
-        }
+    append(events, at, between(before, after));
+}
+
+/// For a node that does not know yet that it has registered: adds only the losses since that
+/// registration. After a crash of all nodes, no other one may be there to notice them.
+pub fn record_early_losses(
+    events: &mut VecDeque<EventInfo>,
+    at: UnixTime,
+    before: &Cluster,
+    after: &Cluster,
+    me: &Registration,
+) {
+    if let Some(member) = after.members().get(&me.name)
+        && (member.registration.raft_id, member.registration.start) == (me.raft_id, me.start)
+    {
+        let losses = shards(before, after).filter(|change| {
+            change.kind == EventKind::StateLost && change.version > member.incarnation.0
+        });
+        append(events, at, losses);
+    }
+}
+
+fn append(events: &mut VecDeque<EventInfo>, at: UnixTime, changes: impl Iterator<Item = Change>) {
+    events.extend(changes.map(|change| EventInfo {
+        at,
+        version: change.version,
+        kind: change.kind,
+        from: change.from,
+        to: change.to,
+        shards: change.shards,
     }));
     let surplus = events.len().saturating_sub(EVENTS_MAX);
     events.drain(..surplus);
@@ -37,6 +51,7 @@ pub fn record(events: &mut VecDeque<EventInfo>, at: UnixTime, before: &Cluster, 
 
 #[derive(Debug, PartialEq, Eq)]
 struct Change {
+    version: u64,
     kind: EventKind,
     from: Option<NodeRef>,
     to: Option<NodeRef>,
@@ -49,6 +64,7 @@ fn between(before: &Cluster, after: &Cluster) -> impl Iterator<Item = Change> {
 
 fn members(before: &Cluster, after: &Cluster) -> impl Iterator<Item = Change> {
     let happened = |kind, from, to| Change {
+        version: after.rows_version(),
         kind,
         from,
         to,
@@ -98,9 +114,10 @@ fn members(before: &Cluster, after: &Cluster) -> impl Iterator<Item = Change> {
     all.into_iter()
 }
 
-/// Shards with a new owner, counted by kind, previous and new owner.
+/// Shards with a new owner, counted by fence, kind, previous and new owner. With the fence, a node that
+/// applies several entries at once counts as the others do.
 fn shards(before: &Cluster, after: &Cluster) -> impl Iterator<Item = Change> {
-    let mut counts: BTreeMap<(EventKind, Option<&NodeRef>, &NodeRef), u32> = BTreeMap::new();
+    let mut counts: BTreeMap<(u64, EventKind, Option<&NodeRef>, &NodeRef), u32> = BTreeMap::new();
     let had = before.rows().iter().map(Option::as_ref);
     let had = had.chain(std::iter::repeat(None));
     for (had, has) in had.zip(after.rows()) {
@@ -110,15 +127,19 @@ fn shards(before: &Cluster, after: &Cluster) -> impl Iterator<Item = Change> {
         if had.is_none_or(|had| had.fence < has.fence) {
             let from = had.map(|had| &had.owner);
             let kind = kind(after, had, has);
-            *counts.entry((kind, from, &has.owner)).or_default() += 1;
+            *counts
+                .entry((has.fence.0, kind, from, &has.owner))
+                .or_default() += 1;
         }
     }
-    let happened = |((kind, from, to), shards): ((_, Option<&NodeRef>, &NodeRef), u32)| Change {
-        kind,
-        from: from.cloned(),
-        to: Some(to.clone()),
-        shards,
-    };
+    let happened =
+        |((version, kind, from, to), shards): ((_, _, Option<&NodeRef>, &NodeRef), u32)| Change {
+            version,
+            kind,
+            from: from.cloned(),
+            to: Some(to.clone()),
+            shards,
+        };
     let all: Vec<Change> = counts.into_iter().map(happened).collect();
     all.into_iter()
 }
@@ -144,9 +165,7 @@ mod tests {
     use super::*;
     use crate::cluster::Claims;
     use crate::cluster::tests::{founding, node, registration};
-    use crate::cluster::{
-        Assignment, AssignmentKind, Command, Registration, Replica, ReplicaSet, Standby,
-    };
+    use crate::cluster::{Assignment, AssignmentKind, Command, Replica, ReplicaSet, Standby};
     use proto::shard::{Fence, ShardId};
 
     fn assign(shard: u16, to: NodeRef, under: Option<u64>, how: AssignmentKind) -> Command {
@@ -197,6 +216,7 @@ mod tests {
                     from,
                     to,
                     shards,
+                    ..
                 } = happened;
                 format!(
                     "{index} {} {} {} {shards}",
@@ -259,6 +279,38 @@ mod tests {
                 "17 struck a@15 - 0"
             ]
         );
+    }
+
+    #[test]
+    fn a_starting_node_records_the_losses_after_its_registration_by_their_fences() {
+        let fresh = |shard, at, under| assign(shard, node("a", at), under, AssignmentKind::Fresh);
+        let start = |number| register("a", number, Claims::new());
+        let mut before = Cluster::default();
+        seen(
+            &mut before,
+            1,
+            vec![Command::Found(founding(4, 1)), start(1)],
+        );
+        seen(
+            &mut before,
+            3,
+            (0..3).map(|shard| fresh(shard, 2, None)).collect(),
+        );
+        let mut after = before.clone();
+        seen(&mut after, 6, vec![start(2), fresh(0, 6, Some(3))]);
+        seen(
+            &mut after,
+            8,
+            vec![start(3), fresh(1, 8, Some(4)), fresh(2, 8, Some(5))],
+        );
+        for (start, fences) in [(3, vec![9, 10]), (4, vec![])] {
+            let (mut events, me) = (VecDeque::new(), registration("a", start));
+            record_early_losses(&mut events, UnixTime(0), &before, &after, &me);
+            assert_eq!(
+                Vec::from_iter(events.iter().map(|event| event.version)),
+                fences
+            );
+        }
     }
 
     #[test]

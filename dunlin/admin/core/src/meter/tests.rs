@@ -135,3 +135,24 @@ fn a_delay_beyond_the_last_bucket_is_not_cut_to_it() {
         assert_eq!(two_of_six_are_long.p99_us(&before), Some(expected));
     }
 }
+
+#[test]
+fn a_crash_confirms_only_the_unknown_epochs_that_follow_it_soon() {
+    let mut meter = GatewayMeter::default();
+    for (gaps, follows_crash) in [(3, true), (5, false)] {
+        let troubles = ClientProblems {
+            gaps_expired: gaps,
+            resumes_expired: gaps,
+            ..Default::default()
+        };
+        meter.measure(
+            second(0),
+            &GatewayTotals {
+                troubles,
+                follows_crash,
+                ..Default::default()
+            },
+        );
+        assert_eq!(meter.vitals.last_hour.without_unknown_epochs().losses(), 3);
+    }
+}
