@@ -139,12 +139,18 @@ async fn a_gateway_hangs_and_nats_drops_its_messages() -> Result<()> {
     // The smallest limit that allows the largest message.
     let limits = "max_pending: 1MB\nwrite_deadline: \"200ms\"";
     let nats = NatsServer::start_with(&format!("{limits}\nhttp: \"127.0.0.1:-1\"\n")).await?;
-    let cluster = Cluster::start_on(nats).await?;
+    let mut cluster = Cluster::on(nats, &["n1", "n2", "n3"]).await?;
+    cluster.keep_place("g2")?;
+    cluster.add_all().await?;
+    cluster.ready().await;
     let verify = Verify::start(&cluster, Load::of_this_run(), &[]).await?;
-    let gateway = cluster.gateway("g2");
-    let figure = async |name: &str| metric_at(&gateway.admin, name, &[]).await;
-    let gaps = figure("dunlin_link_gaps_total").await?;
+    let mut noticed = 0.0;
     for time in 1..=times(1) {
+        if time > 1 {
+            renew_bus_connection(&mut cluster).await?;
+        }
+        let figure = async |name: &str| metric_at(&cluster.gateway("g2").admin, name, &[]).await;
+        let gaps = figure("dunlin_link_gaps_total").await?;
         // The burst can also make a node a slow consumer, so their number proves nothing.
         let connections = cluster.nats.connections().await?;
         let own = connections.iter().find(|one| one["name"] == "gateway g2");
@@ -156,12 +162,12 @@ async fn a_gateway_hangs_and_nats_drops_its_messages() -> Result<()> {
         hang_while_messages_wait(&cluster, &format!("dropped-{time}"), is_dropped).await?;
         let reconnects = figure("dunlin_bus_reconnects_total").await?;
         assert!(
-            reconnects >= f64::from(time),
+            reconnects >= 1.0,
             "nats-server has disconnected the gateway"
         );
         lasts(Duration::from_secs(1)).await;
+        noticed += figure("dunlin_link_gaps_total").await? - gaps;
     }
-    let noticed = figure("dunlin_link_gaps_total").await? - gaps;
     assert!(noticed > 0.0, "the gateway has noticed missing messages");
     let verdict = verify.judge().await?;
     print_report("slow consumer", &verdict);
@@ -182,11 +188,7 @@ async fn a_gateway_hangs_and_then_reads_everything_that_waited() -> Result<()> {
     let verify = Verify::start(&cluster, Load::of_this_run(), &[]).await?;
     for time in 1..=times(1) {
         if time > 1 {
-            // A new connection. After each burst, the kernel enlarges the buffer of the old
-            // one, until nats-server has nothing to hold.
-            cluster.kill_gateway("g2").await?;
-            cluster.add_gateway("g2", &[]).await?;
-            works(&cluster).await?;
+            renew_bus_connection(&mut cluster).await?;
         }
         let is_kept = async || Ok(cluster.nats.kept_for("gateway g2").await? >= MUCH);
         hang_while_messages_wait(&cluster, &format!("much-{time}"), is_kept).await?;
@@ -201,6 +203,14 @@ async fn a_gateway_hangs_and_then_reads_everything_that_waited() -> Result<()> {
     verdict.is_kept();
     verdict.has_no_gaps();
     Ok(())
+}
+
+/// Restarts `g2`. After each burst, the kernel enlarges the buffer of its connection, until
+/// nats-server has nothing to hold.
+async fn renew_bus_connection(cluster: &mut Cluster) -> Result<()> {
+    cluster.kill_gateway("g2").await?;
+    cluster.add_gateway("g2", &[]).await?;
+    works(cluster).await.map(drop)
 }
 
 /// Pauses `g2`, and publishes through `g1` for its clients until nats-server holds
