@@ -124,9 +124,11 @@ impl Shards {
         }
     }
 
-    /// Whether a gateway knows a later owner of a shard, which may be this node.
+    /// Whether a gateway knows a later owner of a shard, which may be this node. If the map has passed
+    /// that fence, the nodes were restored, and only refusals let the gateway notice it.
     fn is_ahead(&self, id: ShardId, request: &Request) -> bool {
         let known = self.agreed.map.owner(id).map(|(_, fence)| fence);
-        known.is_some_and(|known| request.fence().is_some_and(|fence| fence > known))
+        (known.zip(request.fence()))
+            .is_some_and(|(known, fence)| fence > known && fence.0 > self.agreed.map.version)
     }
 }

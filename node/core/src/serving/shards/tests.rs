@@ -378,6 +378,16 @@ fn a_request_with_a_later_fence_waits_for_the_map() {
     };
     assert_eq!(joined(&effects), &Err(refusal));
 
+    // The map has passed this fence, so it is from before a restore.
+    let effects = ask(&mut shards, gateway(1), 2, join(2, 11, 1));
+    assert!(matches!(
+        joined(&effects),
+        Err(Refusal::NotOwner {
+            fence: Fence(1),
+            ..
+        })
+    ));
+
     // Requests under a fence that never appears are dropped.
     assert_eq!(ask(&mut shards, gateway(1), 1, join(1, 99, 2)), []);
     let mut effects = Vec::new();
