@@ -170,6 +170,7 @@ pub enum Case {
     /// It was written to a connection without a known user.
     VerdictUnidentified,
     VerdictUnknown,
+    OutageRecorded,
 
     // The excuses of invariants.
     /// A channel lost its epoch, because its shard started empty.
@@ -213,6 +214,8 @@ pub enum Case {
     ExcusedRevocationAtLaggingOwner,
     /// A request need not be served, because it requires a standby, or its disk, and no healthy node can be one.
     ExcusedNoNodeForStandby,
+    /// A request need not be served in time, because its shard stays on a slow disk in format 1.
+    ExcusedSlowDiskInFormat1,
 }
 
 impl Case {

@@ -127,6 +127,8 @@ impl World {
             self.trace.count(Case::ExcusedNoNodeForStandby);
         } else if rules.requires_standby && self.keeps_failing_node() {
             self.trace.count(Case::ExcusedFailingStandby);
+        } else if row.is_some_and(|row| self.keeps_slow_disk(row)) {
+            self.trace.count(Case::ExcusedSlowDiskInFormat1);
         } else {
             let gateways = (0..self.scenario.gateways)
                 .filter(|gateway| self.is_healthy(Process::Gateway(*gateway)));
@@ -141,6 +143,22 @@ impl World {
                 self.trace.count(Case::ServiceDuringFault);
             }
         }
+    }
+
+    /// Format 1 cannot record a stalled disk, so a request can wait for two of its syncs.
+    fn keeps_slow_disk(&self, row: &Row) -> bool {
+        let has_copy = |node: u8| {
+            row.copies()
+                .any(|copy| self.place_of(copy) == Some(node.into()))
+        };
+        self.agreement.last().cluster.format().is_one()
+            && self.scenario.rules.has(Ack::Disk)
+            && self.open_faults().any(|fault| match fault {
+                Fault::SlowDisk(node, ms) => {
+                    has_copy(node) && Duration::from_millis(2 * ms) >= SERVED_WITHIN
+                }
+                _ => false,
+            })
     }
 
     /// Format 1 cannot record that a node comes and goes, so each of its failures costs standbys.

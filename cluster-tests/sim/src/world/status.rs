@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, VecDeque};
 use admin_core::board::Board;
 use admin_core::findings::{Findings, Question, State};
 use admin_core::journal::{Entry, Journal};
-use admin_core::messages::{Clients, GatewayNotice, NodeVitals, Report};
+use admin_core::messages::{Clients, GatewayNotice, NodeVitals, Outage, Report};
+use admin_core::outages::Outages;
 use admin_core::roster::Roster;
 use admin_core::seen::{ClusterView, Members};
 use node_core::cluster::{Cluster, events, inspection};
@@ -26,6 +27,7 @@ use crate::trace::{Fact, Missed};
 pub(super) struct Records {
     pub(super) journal: Journal,
     roster: Roster,
+    outages: Outages,
     /// By gateway: its first incarnation and its rebirths, for a notice that has not left yet.
     pub(super) unsent: BTreeMap<usize, (GatewayRef, u64)>,
 }
@@ -103,9 +105,32 @@ impl World {
         }
     }
 
+    /// Records the outages that gateways report.
+    fn record_outages(&mut self) {
+        let now = self.unix_time();
+        for at in self.nodes()..self.slots.len() {
+            if let Program::Gateway(gateway) = &self.slots[at].program
+                && let Some(Report::Gateway(name, vitals)) = gateway.vitals(self.timestamp(at))
+                && !self.network.lines[at].cut_out
+                && self.slots[at].pause.is_none()
+            {
+                let outage = vitals.conditions.into_iter().next().map(|worst| Outage {
+                    depth: worst.depth,
+                    summary: worst.summary,
+                    lasted_s: worst.lasted_s,
+                });
+                self.records.outages.receive(now, name.as_str(), outage);
+            }
+        }
+        if self.records.outages.record(now, &mut self.records.journal) {
+            self.trace.count(Case::OutageRecorded);
+        }
+    }
+
     /// Records what status says at one of the nodes that serve.
     pub(super) fn ask_status(&mut self) {
         self.record_notices();
+        self.record_outages();
         let at = self.random.index(self.nodes());
         let Some(members) = self.members_at(at) else {
             return;

@@ -18,7 +18,7 @@ const SAME: Duration = Duration::from_secs(20);
 /// A symptom that begins this soon after an outage belongs to it: requests time out late.
 const AFTERMATH: Duration = Duration::from_secs(5);
 /// How often the length of a lasting outage is recorded, in case this process ends first.
-const UPDATE_MS: u64 = 10_000;
+pub(crate) const UPDATE_MS: u64 = 10_000;
 
 /// The outages that a node knows of.
 #[derive(Debug, Default)]

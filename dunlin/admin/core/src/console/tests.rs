@@ -171,6 +171,44 @@ fn missing_evidence_leaves_only_a_write_certain() {
 }
 
 #[test]
+fn a_subscription_that_outlasts_a_time_proves_no_write_during_an_outage() {
+    let outage = |lasted_ms, is_over| EventDetails::Outage {
+        cause: String::new(),
+        lasted_ms,
+        is_over,
+    };
+    let gone = |name: &str| EventDetails::GatewayGone(name.parse().unwrap());
+    for (began_at, what, expected) in [
+        (AT + 2_000, outage(25_000, true), Unknown),
+        (AT - 20_000, outage(10_000, false), Unknown),
+        (AT - 20_000, outage(10_000, true), Written),
+        (AT + 15_000, outage(25_000, true), Written),
+        (AT + 3_000, gone("g1"), Unknown),
+        (AT + 3_000, gone("g2"), Written),
+    ] {
+        let mut channels = span(0, 4, 4);
+        (channels[0].since, channels[0].last_at) = (Some(AT - 60_000), Some(AT - 500));
+        let mut end = event(Kind::Close, "client_closed", AT + 20_000, channels);
+        end.process = "g1".into();
+        let mut case = case(None, vec![end]);
+        case.wanted = Wanted::Nearest {
+            at: AT,
+            within: 1_000,
+        };
+        case.located = Located::Possible(Target {
+            at: Some(AT),
+            not_after: Some(at(9)),
+            ..Target::default()
+        });
+        case.journal.push(Entry {
+            at: UnixTime(began_at * 1_000),
+            what,
+        });
+        assert_eq!(case.clone().explain().verdict, expected, "{case:?}");
+    }
+}
+
+#[test]
 fn a_dropped_refusal_is_not_taken_for_a_missing_subscription() {
     for (dropped, expected) in [(AT - 101, NotSubscribed), (AT - 50, Unknown)] {
         let mut case = case(Some(vec![]), vec![]);

@@ -10,6 +10,7 @@ use crate::api::console::{Kind, Verdict};
 use crate::console::search::{Located, Wanted};
 use crate::console::{DEAD_NAMED_MS, SKEW_MS};
 use crate::journal::{ENTRIES_MAX, Entry, EventDetails, GatewayEvent, NOTICED_MAX};
+use crate::outages::UPDATE_MS;
 use crate::words::{length, list};
 
 /// For how long each process knows that a gateway has ended.
@@ -101,6 +102,32 @@ impl Case {
                 && event.at >= since
                 && event.is_in(&self.key)
                 && positions.is_some_and(|(before, after)| before.epoch != after.epoch)
+        })
+    }
+
+    /// Whether messages of this period may have reached a gateway much later, or never.
+    pub(super) fn was_interrupted(&self, gateway: &str, from: u64, to: u64) -> bool {
+        self.journal.iter().any(|entry| {
+            let lasted_ms = match entry.what {
+                EventDetails::Outage {
+                    lasted_ms,
+                    is_over: true,
+                    ..
+                } => lasted_ms,
+                EventDetails::Outage { lasted_ms, .. } => lasted_ms.saturating_add(UPDATE_MS),
+                EventDetails::Gateway {
+                    event: GatewayEvent::Failed,
+                    ..
+                }
+                | EventDetails::GatewayGone(_)
+                    if entry.subject() == gateway =>
+                {
+                    0
+                }
+                _ => return false,
+            };
+            let began_at = entry.at.millis();
+            began_at <= to && (began_at + SKEW_MS).saturating_add(lasted_ms) >= from
         })
     }
 

@@ -389,8 +389,9 @@ impl Case {
         };
         // Without any message near that time, there may have been none, or one that it has missed.
         let has_had_one = last_at.is_some_and(|last_at| last_at >= earliest);
-        let has_outlasted = Some(written) == queued
-            && span.end.map_or(last_at, |end| Some(end.at)) >= Some(ordered_at);
+        let ended_at = (span.end.map(|end| end.at))
+            .filter(|_| !self.was_interrupted(span.gateway, earliest, ordered_at));
+        let has_outlasted = Some(written) == queued && ended_at.or(last_at) >= Some(ordered_at);
         has_had_one && (has_outlasted || target.not_after.is_some_and(has_passed))
     }
 }
