@@ -456,6 +456,12 @@ impl Attachment {
         };
         match missed {
             MissedPublications::Gap(gap) => {
+                // What follows the own position comes from the repair log, or is a gap for all.
+                let earliest = match gap.reason {
+                    GapReason::Expired => gap.earliest.min(position.offset.next()),
+                    _ => gap.earliest,
+                };
+                let gap = &Gap { earliest, ..*gap };
                 self.resumers.answer_with_gap(asked, gap, steps);
                 if let Some(presence) = &mut self.presence {
                     presence.answer_with_gap(asked, gap, &self.stream, steps);

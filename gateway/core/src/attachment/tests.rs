@@ -550,6 +550,28 @@ fn a_gap_answers_only_the_cursors_that_it_concerns() {
     assert!(!steps.iter().any(|step| matches!(step, Step::Gap { .. })));
 }
 
+#[test]
+fn a_cursor_at_a_lagging_gateway_gets_no_gap_for_what_the_gateway_repairs() {
+    for (cursor, expected) in [(4, "expired"), (5, "")] {
+        let (mut attachment, mut steps) = (attached(5), Vec::new());
+        assert_eq!(attachment.detach(), Ask::Join);
+        assert_eq!(resume(&mut attachment, 3, cursor).0, []);
+        attachment.set_asked(2);
+        let missed = MissedPublications::Gap(Gap {
+            reason: GapReason::Expired,
+            earliest: Offset(8),
+            latest: at(9),
+        });
+        let answer = Joined {
+            missed,
+            ..joined(9, NOTHING)
+        };
+        assert_eq!(attachment.joined(NOW, answer, &mut steps), Ask::Join);
+        assert_eq!(resumed(&steps), [(3, cursor, expected.into())]);
+        assert_eq!(attachment.asked_since(), Since::Delivered(at(5)));
+    }
+}
+
 /// One question was for both, so one answer must be enough. If the gateway asked again for the
 /// client, it would receive the same answer forever.
 #[test]
