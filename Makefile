@@ -1,4 +1,4 @@
-# Targets that check never change source files. Only `fix`, `performance` and `screenshots` do.
+# Targets that check never change source files. Only `fix`, `revealing`, `performance` and `screenshots` do.
 SHELL := /bin/sh
 export RUST_BACKTRACE ?= 0
 # The backtrace of an error would push its message out of a short log.
@@ -11,16 +11,20 @@ OLDER ?= 0.2.0
 # The build that measurements use: release, or profiling.
 PROFILE ?= release
 
-.PHONY: help dev cluster check only test verify prerequisites programs test-processes idle test-simulation build-rest docs performance
-.PHONY: lint lint-other audit fix profiling measured sim reproduce chaos soak day fuzz bars bars-wss bars-centrifuge bars-history compare bench packages release from-source packages-test image kubernetes screenshots
+.PHONY: help dev cluster check only test test-all test-rest nightly verify installation prerequisites programs docs performance
+.PHONY: rest rest-processes rest-simulation nightly-tests
+.PHONY: lint lint-rust lint-other audit fix profiling measured sim revealing reproduce chaos soak day fuzz bars bars-wss bars-centrifuge bars-history compare bench packages release from-source packages-test image kubernetes screenshots
 
 help:
 	@echo 'make dev     run everything in one process'
 	@echo 'make cluster run NATS, three nodes and two gateways on this machine'
 	@echo 'make check   formatting, clippy, unit tests and 50 seeds of the simulation; needs no servers'
 	@echo 'make only TESTS=recovery::   run the tests of processes whose names contain this text'
-	@echo 'make test    install what the tests need, then run all checks and tests'
-	@echo 'make verify  run all checks and tests; installs nothing and changes no source file'
+	@echo 'make test    unit tests, a short simulation and real clusters; needs only Rust and a C compiler'
+	@echo 'make test-all    make test, then make test-rest; this is what CI runs'
+	@echo 'make test-rest   install tools, then run linters, browsers, SDKs, databases, proxies, the chart and faults'
+	@echo 'make nightly     the slow tests that CI runs only at night'
+	@echo 'make verify  all of these tests; installs nothing and changes no source file'
 	@echo 'make lint    run only the linters'
 	@echo 'make docs    build the manual as a site in target/docs; check its links'
 	@echo 'make audit   look for security advisories about the dependencies'
@@ -28,6 +32,7 @@ help:
 	@echo 'make profiling   build an optimised program for perf, in minutes after an edit'
 	@echo 'make sim     run the simulation with new seeds for ten minutes (MINUTES, or SEEDS and FROM)'
 	@echo 'make reproduce SEED=n   print all events of one seed, or of SCENARIO=file, and shrink its failure'
+	@echo 'make revealing   save a seed that finds each planted mistake, after a change of a core'
 	@echo 'make chaos   run real processes with drawn settings and faults for 30 minutes (MINUTES, or SEED)'
 	@echo 'make soak    repeat the cluster tests many times, also with 100,000 channels, then make bars'
 	@echo 'make day     run a cluster with 10,000 clients through an hour of upgrades and faults (MINUTES, CLIENTS, STEPS)'
@@ -44,83 +49,102 @@ help:
 	@echo 'make bench   measure the cost of a delivery, and compare it with a bare send'
 
 dev:
-	cargo run --profile quick -- dev
+	cargo run --no-default-features -- dev
 
 cluster:
 	scripts/cluster
 
 # Every command names the whole workspace, so that all use the same builds of the dependencies.
-workspace = --workspace --locked
-optimised = $(workspace) --cargo-profile dev
-unit-tests = --lib --bins
-target = $(or $(CARGO_TARGET_DIR),$(CURDIR)/target)
+workspace = --workspace --locked --no-default-features
+target = $(abspath $(or $(CARGO_TARGET_DIR),target))
+# Cargo must not inherit --jobs.
+cargo = MAKEFLAGS= cargo
+# The same builds as in scripts/test.
+tests = RUSTC_WRAPPER='$(CURDIR)/scripts/compile-tests' $(cargo) nextest list $(workspace) --cargo-profile dev \
+  --list-type=binaries-only --message-format=json
+loaded = $(target)/loaded/debug/dunlin
+with-program = MAKEFLAGS= TESTED_BINARY="$${TESTED_BINARY:-$(loaded)}"
+
+# After an edit, only the changed code is compiled again. INCREMENTAL=0 uses the builds of `make test` instead.
+ifneq ($(INCREMENTAL),0)
+check only: export CARGO_INCREMENTAL = 1
+check only: export CARGO_PROFILE_DEV_CODEGEN_UNITS = 256
+endif
 
 check:
 	scripts/prerequisites nextest
 	cargo fmt --all --check
 	cargo clippy $(workspace) --all-targets -- -D warnings
-	cargo nextest run $(workspace) $(unit-tests) --status-level=slow
-	SEEDS=50 cargo nextest run $(optimised) --test sim no_seed_breaks_a_promise
+	cargo nextest run $(workspace) --lib --bins --status-level=slow
+	SEEDS=50 cargo nextest run $(workspace) --cargo-profile dev --test sim no_seed_breaks_a_promise
 
 only:
-	@rm -f target/skipped.txt
-	cargo build $(workspace) --bins --test all
-	$(with-servers) cargo nextest run $(optimised) --test all $(TESTS)
-	@sort -u target/skipped.txt 2>/dev/null || :
-
-# A build from nothing takes a third less time if each crate is compiled in one piece.
-test verify: export CARGO_INCREMENTAL = 0
-test verify: export CARGO_PROFILE_DEV_CODEGEN_UNITS = 1
-# Clippy and rustdoc run inside the compiler. On their own, they cost four minutes more on two cores.
-test verify: export RUSTC_WORKSPACE_WRAPPER = $(CURDIR)/scripts/compile-and-lint
+	scripts/prerequisites nextest
+	$(MAKE) programs
+	$(with-program) scripts/nextest only $(built) -E 'binary_id(cluster-tests::all)' $(TESTS)
 
 test:
-	scripts/prerequisites check
-	$(MAKE) --jobs=2 prerequisites programs
-	$(MAKE) verify
+	@scripts/test
 
-# Tests of processes wait much of the time. All that only computes runs beside them, at idle priority.
-verify: programs
-	@rm -f target/skipped.txt
-	cargo nextest list $(optimised) --bins --test '*' --list-type=binaries-only --message-format=json >target/tests.json
-	$(MAKE) --jobs=2 --keep-going test-processes idle
-	$(with-servers) cargo nextest run $(optimised) $(unit-tests) --status-level=slow
-	@echo 'The slowest tests of processes, in seconds:'
-	@sed -n 's/.*<testcase name="\([^"]*\)".* time="\([0-9]*\).*/\2 \1/p' target/nextest/processes/junit.xml | sort -rn | sed 20q
-	@sort -u target/skipped.txt 2>/dev/null || :
+test-all:
+	scripts/prerequisites check
+	$(MAKE) test
+	$(MAKE) test-rest
+
+test-rest: installation
+	$(MAKE) lint rest
+
+nightly: installation
+	$(MAKE) nightly-tests
+
+verify:
+	scripts/prerequisites installed
+	$(MAKE) test
+	$(MAKE) programs lint rest nightly-tests
+
+# Downloads wait for the network, and the build of the program has long stretches on one core.
+installation:
+	scripts/prerequisites check
+	scripts/prerequisites nextest
+	$(MAKE) --jobs=2 prerequisites programs
 
 prerequisites:
 	scripts/prerequisites
 
-# Cargo must not inherit --jobs.
+# The copy stays what it is when another build replaces target/debug/dunlin.
 programs:
-	MAKEFLAGS= cargo build $(workspace) --bins --test '*'
+	mkdir -p target '$(target)/loaded/debug'
+	$(tests) --test '*' >target/tests.json
+	$(cargo) build-loaded
+	cp --remove-destination '$(target)/debug/dunlin' '$(loaded)'
 
-# One test opens more than 1,024 files. As root, Chromium would raise its priority above that of the servers.
-with-servers = ulimit -Sn "$$(ulimit -Hn)" && MAKEFLAGS= TESTED_BINARY=$${TESTED_BINARY:-$(target)/debug/dunlin} \
-  $(if $(filter 0,$(shell id -u)),setpriv --bounding-set -sys_nice)
+built = --binaries-metadata target/tests.json
+listed = none() $(patsubst %,| test(=%),$(shell grep -h '^[a-z]' $(1:%=cluster-tests/tests/%.txt)))
+of-rest = not ($(call listed,first nightly))
 
-# From the list of programs, because the idle part holds the lock of Cargo.
-test-processes:
-	$(with-servers) cargo nextest run --profile processes --binaries-metadata target/tests.json -E 'kind(test) - package(simulation)'
+# Nothing is compiled beside the tests. Those of processes wait much of the time, and the simulation gets that time.
+rest:
+	$(MAKE) --jobs=2 --keep-going rest-processes rest-simulation
 
-idle:
-	chrt --idle 0 $(MAKE) --jobs=1 --keep-going lint-other build-rest test-simulation >target/idle.log 2>&1 \
-	  || { cat target/idle.log && exit 1; }
-	@grep -E 'Finished|Summary' target/idle.log
+rest-processes:
+	@$(with-program) scripts/nextest processes $(built) --profile processes -E 'not package(simulation) & $(of-rest)'
 
-test-simulation:
-	cargo nextest run --binaries-metadata target/tests.json -E 'kind(test) & package(simulation)' --status-level=slow
+rest-simulation:
+	@chrt --idle 0 scripts/nextest simulation $(built) -E 'package(simulation) & $(of-rest)' >target/simulation.log 2>&1 \
+	  || { cat target/simulation.log && exit 1; }
+	@grep Summary target/simulation.log
 
-build-rest:
-	cargo test $(workspace) --profile dev $(unit-tests) --no-run
-	cargo build $(workspace) --examples --bench '*'
+nightly-tests:
+	@$(with-program) scripts/nextest nightly $(built) -E '$(call listed,nightly)'
 
-lint: lint-other
-	cargo clippy $(workspace) --all-targets -- -D warnings
-	RUSTDOCFLAGS='-D warnings' cargo doc $(workspace) --no-deps
+lint:
+	scripts/prerequisites installed
+	$(MAKE) --jobs=2 --keep-going lint-rust lint-other
 
-# The linters that `make verify` does not run with the compiler.
+lint-rust:
+	$(cargo) clippy $(workspace) --all-targets -- -D warnings
+	RUSTDOCFLAGS='-D warnings' $(cargo) doc $(workspace) --no-deps
+
 lint-other:
 	cargo fmt --all --check
 	cargo deny --locked --log-level error check bans licenses sources
@@ -134,12 +158,12 @@ docs:
 	scripts/prerequisites docs
 	scripts/docs
 
-# Not part of `make test`, because its result changes without a commit.
+# Not part of `make test-all`, because its result changes without a commit.
 audit:
 	cargo deny --locked check advisories
 
 fix:
-	cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
+	cargo clippy $(workspace) --all-targets --fix --allow-dirty --allow-staged
 	cargo fmt --all
 	cd cluster-tests/clients && npm run --silent fix
 	UPDATE_REFERENCE=1 node --test cluster-tests/clients/tested-page.test.mjs cluster-tests/clients/guides/examples.test.mjs
@@ -156,12 +180,17 @@ simulate = cargo run --locked --profile $(1) -p simulation --example sim -- \
 sim:
 	$(call simulate,sweep) $(MINUTES:%=--minutes %) $(SEEDS:%=--seeds %) $(FROM:%=--from %)
 
+# A mistake whose saved seed has stopped finding it costs up to 200 seeds in each run of the tests.
+revealing:
+	RUSTC_WRAPPER='$(CURDIR)/scripts/compile-tests' cargo test $(workspace) --profile dev --test sim -- --show-output mistakes:: >target/revealing.log \
+	  || { cat target/revealing.log && exit 1; }
+	grep -E '^[A-Z][A-Za-z]+ [0-9]+$$' target/revealing.log | LC_ALL=C sort -u >cluster-tests/sim/tests/sim/revealing.txt
+
 reproduce:
 	$(call simulate,sim) $(if $(SCENARIO),--scenario '$(SCENARIO)',--seed $(or $(SEED),$(error set SEED or SCENARIO)))
 
-chaos:
-	cargo build $(workspace) --bins --test all
-	$(with-servers) scripts/chaos
+chaos: programs
+	$(with-program) scripts/chaos
 
 # Measurements need an optimised program, unless TESTED_BINARY names one. Their harnesses are debug builds.
 measured:

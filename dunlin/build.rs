@@ -1,4 +1,4 @@
-//! Compiles the commit of the build into the binary, if it is known.
+//! Compiles into the binary its commit, if that is known, and whether it is fully optimised.
 
 use std::path::Path;
 use std::process::Command;
@@ -9,6 +9,10 @@ fn main() {
         "cargo:rustc-env=DUNLIN_COMMIT={}",
         commit.as_deref().unwrap_or("unknown")
     );
+    println!("cargo:rustc-check-cfg=cfg(optimised)");
+    if is_optimised() {
+        println!("cargo:rustc-cfg=optimised");
+    }
     println!("cargo:rerun-if-changed=build.rs");
     // Each commit changes the file of the current branch. Cargo would rebuild every time
     // for a path that does not exist.
@@ -20,6 +24,13 @@ fn main() {
             println!("cargo:rerun-if-changed={file}");
         }
     }
+}
+
+/// The profiles that optimise only some crates have a level below 3 in this one.
+#[expect(clippy::disallowed_methods, reason = "shell: reads Cargo's variables")]
+fn is_optimised() -> bool {
+    std::env::var("OPT_LEVEL").is_ok_and(|level| level == "3")
+        && std::env::var_os("CARGO_CFG_DEBUG_ASSERTIONS").is_none()
 }
 
 /// The output of git, if it succeeds.

@@ -4,11 +4,20 @@ on:
   workflow_dispatch:
 permissions: { contents: read }
 jobs:
+  tests:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v4
+      - uses: ./.github/actions/prerequisites
+      - run: make nightly
   soak:
     runs-on: ubuntu-24.04
     timeout-minutes: 300
     steps:
+      # The soak builds an earlier version from its commit.
       - uses: actions/checkout@v4
+        with: { fetch-depth: 0 }
       - uses: ./.github/actions/prerequisites
       - run: scripts/prerequisites
       - run: make audit

@@ -14,8 +14,8 @@ import { freePort } from "./port.mjs";
 const repository = fileURLToPath(new URL("../..", import.meta.url));
 export const tools = join(repository, "target/tools");
 export const chart = join(repository, "charts/dunlin");
-const path = (process.env.PATH ?? "").split(":").map((folder) => join(folder, "helm"));
-export const helm = [process.env.HELM, join(tools, "helm"), ...path].find((file) => file && existsSync(file));
+// Not the one on the PATH, whose version is unknown.
+export const helm = [process.env.HELM, join(tools, "helm")].find((file) => file && existsSync(file));
 export const withoutHelm = !helm && "helm is not installed; run scripts/prerequisites, or set HELM to its path";
 // Helm reads no settings of the user. It ends so soon that collecting garbage only costs time.
 const env = { PATH: process.env.PATH, HOME: "/nonexistent", KUBECONFIG: "/dev/null", GOGC: "off" };

@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import { gzipSync } from "node:zlib";
 import { MARKUP, PATIENT, admins, areAccessible, backend, click, clients, connect, find, gatewayPids, inBothSchemes, page, start, test, tokens, type } from "./console.mjs";
 import { reads, visit } from "./dashboard.mjs";
+import { send } from "./signals.mjs";
 import { app, signature } from "./support.mjs";
 import { eventually } from "./wait.mjs";
 
@@ -131,7 +132,7 @@ test("every screen is accessible and fits, in light and dark", async () => {
 test("a gateway that does not answer is named", async (t) => {
   await visit(page, "#users/app-id/43");
   await reads(page, ".say", "Connected at g3.");
-  process.kill(gatewayPids[2], "SIGSTOP");
+  send(gatewayPids[2], "SIGSTOP");
   t.after(() => process.kill(gatewayPids[2], "SIGCONT"));
   await reads(page, "main", /g3 is missing from this answer.*Not connected at the gateways that answered/);
 });

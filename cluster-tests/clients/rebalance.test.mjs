@@ -7,7 +7,7 @@ import { setTimeout as lasts } from "node:timers/promises";
 import { program } from "./proxies.mjs";
 import { balance, count, figures, first, follow, missedNothing, place, received, startGateway, sum } from "./rebalance.mjs";
 import { RawClient, app, pusherClient, signature, subscribe } from "./support.mjs";
-import { eventually } from "./wait.mjs";
+import { eventually, promisedMs } from "./wait.mjs";
 
 const CLIENTS = "dunlin_connected_clients{";
 const MOVED = "dunlin_clients_moved_total{";
@@ -40,7 +40,7 @@ scenario("full", "no client is refused while one gateway has room", async (t) =>
   assert.ok(sum(await figures([first], sentOn("full"))) >= 25);
   const waitedMs = late.map((follower) => follower.waitedMs).toSorted((one, other) => one - other);
   console.log(`figure: 99% were subscribed after ${Math.round(waitedMs[98])} ms`);
-  assert.ok(waitedMs[98] < 5_000, `${waitedMs}`);
+  assert.ok(waitedMs[98] < promisedMs(5_000), `${waitedMs}`);
 
   await kill();
   await eventually("the answers of a full cluster", async () => (await stream()).status === 503);

@@ -4,6 +4,9 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 export const DEADLINE_MS = 10_000;
 
+/** The limit for a time that the manual promises, by the rule of `promised` in src/bar.rs. */
+export const promisedMs = (ms) => ("SOAK" in process.env ? ms : 3 * ms);
+
 /** Awaits a promise, and fails after `ms`. The error contains `what`, a text or a function that returns one. */
 export async function within(what, promise, ms = DEADLINE_MS) {
   let timer;

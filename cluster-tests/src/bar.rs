@@ -5,6 +5,16 @@
 //! instead. A slow machine then does not look like a broken promise, or hide one.
 
 use std::fmt::Debug;
+use std::time::Duration;
+
+use crate::verify::times;
+
+/// The limit for a time that the manual promises. The soak, which has the machine for itself, and the
+/// simulation hold Dunlin to the time itself. Other runs share two cores among four tests, and
+/// allow three times as long.
+pub fn promised(time: Duration) -> Duration {
+    time * times(3, 1) as u32
+}
 
 pub fn at_most<T: PartialOrd + Debug>(what: &str, measured: T, most: T) {
     if measured > most {

@@ -80,7 +80,7 @@ pub async fn handshake(
     authority: CertificateDer<'static>,
     protocol: &str,
 ) -> Result<TlsStream<TcpStream>> {
-    let socket = TcpStream::connect(&server.clients).await?;
+    let socket = crate::client::connect(&server.clients).await?;
     encrypt(socket, authority, protocol, rustls::DEFAULT_VERSIONS).await
 }
 

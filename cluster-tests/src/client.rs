@@ -11,7 +11,7 @@ use proto::app::Secret;
 use proto::time::UnixTime;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::net::{TcpSocket, TcpStream};
+use tokio::net::{TcpSocket, TcpStream, lookup_host};
 use tokio::time::{Instant, timeout};
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
@@ -26,6 +26,21 @@ pub const KEY: &str = "app-key";
 pub const SECRET: &str = "app-secret";
 const EVENTS: &str = "/apps/app-id/events";
 const BATCHES: &str = "/apps/app-id/batch_events";
+
+/// What the kernel holds for a client that does not read is twice this, as for a new socket.
+const RECEIVE_BUFFER_BYTES: u32 = 64 * 1_024;
+
+/// Connects with a receive buffer of a fixed size. Otherwise the kernel enlarges it at any time, up to
+/// megabytes, and so decides when a client that does not read becomes slow.
+pub async fn connect(address: &str) -> Result<TcpStream> {
+    let address = lookup_host(address).await?.next().context("an address")?;
+    let socket = match address {
+        SocketAddr::V4(_) => TcpSocket::new_v4()?,
+        SocketAddr::V6(_) => TcpSocket::new_v6()?,
+    };
+    socket.set_recv_buffer_size(RECEIVE_BUFFER_BYTES)?;
+    Ok(socket.connect(address).await?)
+}
 
 /// An HTTP response.
 #[derive(Debug, Clone)]
@@ -245,8 +260,7 @@ impl Pusher {
     /// # Errors
     /// When the handshake fails.
     pub async fn open_at(address: &str, path: &str) -> Result<Self> {
-        let stream = TcpStream::connect(address).await?;
-        Self::open_on(stream, address, path).await
+        Self::open_on(connect(address).await?, address, path).await
     }
 
     async fn open_on(stream: TcpStream, address: &str, path: &str) -> Result<Self> {
@@ -363,7 +377,7 @@ impl EventStream {
 
     /// Opens a stream at this address.
     pub async fn open_at(address: &str, query: &str, headers: &str) -> Result<Self> {
-        let mut stream = TcpStream::connect(address).await?;
+        let mut stream = connect(address).await?;
         let request =
             format!("GET /app/{KEY}/sse?{query} HTTP/1.1\r\nhost: {address}\r\n{headers}\r\n");
         stream.write_all(request.as_bytes()).await?;

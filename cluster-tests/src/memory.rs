@@ -68,3 +68,10 @@ pub fn check_peak(process: &ServerProcess, limit_mib: usize) -> Result<()> {
     ensure!(peak_mib <= limit_mib, "{peak_mib} MiB were resident");
     Ok(())
 }
+
+/// For measuring what each of some thousand items takes: the allocator returns free memory at once.
+/// What it would keep depends on timing, and varies by 1 KiB for each item.
+pub fn without_caches(mut command: Command) -> Command {
+    command.env("_RJEM_MALLOC_CONF", "dirty_decay_ms:0,tcache:false");
+    command
+}

@@ -10,12 +10,12 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use serde_json::Value;
 use tokio::time::Instant;
 
 use crate::client::exchange;
-use crate::{PATIENCE, repository, skipped};
+use crate::{PATIENCE, repository, signals, skipped};
 
 /// Ports to try. They are below the range for outgoing connections: a client that keeps
 /// trying to reach a dead server at a port of that range may connect to itself.
@@ -39,31 +39,26 @@ pub fn binary() -> Result<PathBuf> {
         return Ok(named.into());
     }
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let folders = std::env::split_paths(&path).chain(debian());
+    let folders = std::env::split_paths(&path).chain(["/usr/sbin".into()]);
     std::iter::once(repository().join("target/tools"))
         .chain(folders)
         .map(|folder| folder.join("nats-server"))
         .find(|file| file.is_file())
-        .context("nats-server is not installed: run scripts/prerequisites, or set NATS_SERVER to its path")
+        .context("nats-server is not installed: run make test, or set NATS_SERVER to its path")
 }
 
-/// The oldest supported nats-server, 2.9: `NATS_SERVER_FLOOR`, otherwise the one of
-/// Debian if it has this version. Without it, reports that the test is skipped.
+/// The oldest supported nats-server, 2.9: `NATS_SERVER_FLOOR`, otherwise the one that
+/// scripts/prerequisites has installed. Without it, reports that the test is skipped.
 pub fn floor() -> Option<PathBuf> {
     if let Some(named) = std::env::var_os("NATS_SERVER_FLOOR") {
         return Some(named.into());
     }
-    let floor = debian()
-        .map(|folder| folder.join("nats-server"))
-        .find(|file| version(file).is_ok_and(|version| version.contains("v2.9.")));
+    let floor = Some(repository().join("target/tools/floor/nats-server"))
+        .filter(|file| version(file).is_ok_and(|version| version.contains("v2.9.")));
     if floor.is_none() {
-        skipped("nats-server 2.9 is not installed (on Debian 12: apt-get install nats-server)");
+        skipped("nats-server 2.9 is not installed; run scripts/prerequisites");
     }
     floor
-}
-
-fn debian() -> impl Iterator<Item = PathBuf> {
-    ["/usr/sbin", "/usr/bin"].into_iter().map(PathBuf::from)
 }
 
 /// The version that a nats-server prints, such as `nats-server: v2.15.1`.
@@ -181,9 +176,7 @@ impl NatsServer {
     }
 
     fn signal(&self, signal: Signal) -> Result<()> {
-        let child = self.child.as_ref().context("it runs")?;
-        let pid = Pid::from_raw(child.id().try_into()?).context("a pid")?;
-        Ok(kill_process(pid, signal)?)
+        signals::send(self.pid().context("it runs")?, signal)
     }
 
     /// Address: `127.0.0.1:PORT`.

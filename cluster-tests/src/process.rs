@@ -17,9 +17,9 @@ use tokio::time::timeout;
 
 use crate::nats::Folder;
 use crate::usage::Usage;
-use crate::{PATIENCE, repository, skipped};
+use crate::{PATIENCE, records, repository, signals, skipped};
 
-/// Path of the program: `TESTED_BINARY`, or else a debug build.
+/// Path of the program: `TESTED_BINARY`, or else the debug build for clusters under load.
 pub fn binary() -> &'static Path {
     static BINARY: LazyLock<PathBuf> = LazyLock::new(|| {
         if let Some(path) = std::env::var_os("TESTED_BINARY") {
@@ -28,7 +28,7 @@ pub fn binary() -> &'static Path {
         let cargo = option_env!("CARGO").unwrap_or("cargo");
         let mut build = std::process::Command::new(cargo);
         build
-            .args(["build", "--quiet", "-p", "dunlin"])
+            .args(["build-loaded", "--quiet"])
             .current_dir(repository());
         // Variables that cargo sets for tests would make some build scripts run again,
         // and rebuild half of the binary.
@@ -164,8 +164,8 @@ impl ServerProcess {
     async fn start(mut command: Command) -> Result<(Self, HashMap<String, String>)> {
         static STARTED: AtomicU32 = AtomicU32::new(0);
         let number = STARTED.fetch_add(1, Ordering::Relaxed);
-        let log =
-            std::env::temp_dir().join(format!("dunlin-test-{}-{number}.log", std::process::id()));
+        let folder = records::folder().unwrap_or_else(std::env::temp_dir);
+        let log = folder.join(format!("dunlin-test-{}-{number}.log", std::process::id()));
         let file = std::fs::File::create(&log).context("a log file")?;
         let mut child = command.stdout(Stdio::piped()).stderr(file).spawn()?;
         let stdout = child.stdout.take().context("stdout is piped")?;
@@ -222,11 +222,7 @@ impl ServerProcess {
     }
 
     pub fn signal(&self, signal: rustix::process::Signal) -> Result<()> {
-        let pid = i32::try_from(self.pid())
-            .ok()
-            .and_then(rustix::process::Pid::from_raw)
-            .context("a pid")?;
-        Ok(rustix::process::kill_process(pid, signal)?)
+        signals::send(self.pid(), signal)
     }
 
     /// Waits until the process ends.
@@ -244,10 +240,13 @@ impl ServerProcess {
 
 impl Drop for ServerProcess {
     fn drop(&mut self) {
-        // The log is kept if the test has failed.
-        if !std::thread::panicking() {
-            let breach = crate::referee::take_breach();
-            assert!(breach.is_none(), "{}", breach.unwrap_or_default());
+        if std::thread::panicking() {
+            return;
+        }
+        let breach = crate::referee::take_breach();
+        assert!(breach.is_none(), "{}", breach.unwrap_or_default());
+        // The test may still fail, so a log among the records stays until the next run.
+        if records::folder().is_none() {
             let _ = std::fs::remove_file(&self.log);
         }
     }

@@ -176,9 +176,11 @@ async fn connect(client: TcpStream, server: String, mut faults: watch::Receiver<
     let carrying = carry(client, server, faults.clone());
     let cut = faults.wait_for(|faults| faults.cuts > cuts);
     tokio::select! {
+        // No byte may pass once `cut` has returned.
+        biased;
+        _ = cut => {}
         // An error ends the connection as well.
         _ = carrying => {}
-        _ = cut => {}
     }
 }
 
@@ -187,7 +189,7 @@ async fn carry(
     server: String,
     faults: watch::Receiver<TcpFaults>,
 ) -> Result<()> {
-    let server = TcpStream::connect(server).await?;
+    let server = crate::client::connect(&server).await?;
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
     let (from_client, to_client) = client.into_split();

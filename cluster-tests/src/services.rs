@@ -7,11 +7,11 @@ use std::process::{Child, Command};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use rustix::process::{Pid, Signal, geteuid, kill_process};
+use rustix::process::{Signal, geteuid};
 use tokio::time::{Instant, sleep};
 
 use crate::nats::{Folder, free_address};
-use crate::{SETTLES, repository};
+use crate::{SETTLES, repository, signals};
 
 /// The user `nobody`. Databases refuse to run as root.
 const NOBODY: u32 = 65_534;
@@ -162,7 +162,7 @@ impl Service {
     /// Ends the server without notice to its clients.
     pub fn kill(&mut self) {
         if let Some(mut child) = self.child.take() {
-            let _ = kill_process(Pid::from_child(&child), self.signal);
+            let _ = signals::send(child.id(), self.signal);
             let _ = child.wait();
         }
     }
@@ -170,7 +170,7 @@ impl Service {
     /// Sends a signal, for example to freeze the server.
     pub fn send(&self, signal: Signal) -> Result<()> {
         let child = self.child.as_ref().context("the server does not run")?;
-        Ok(kill_process(Pid::from_child(child), signal)?)
+        signals::send(child.id(), signal)
     }
 
     /// Starts the server with the same port and data.

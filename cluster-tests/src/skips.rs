@@ -1,41 +1,42 @@
-//! Tests that cannot run. `make test` lists them at its end, and with `CI=true` they fail.
+//! Tests that cannot run. They never count as passed: `scripts/nextest` counts them as skipped, and
+//! under any other runner they fail.
 
 use std::fs::OpenOptions;
 use std::io::Write;
 
-use crate::repository;
+use crate::records;
 
 /// The beginnings of the reasons for which a test may be skipped in CI.
-const ALLOWED: [&str; 8] = [
-    // Many containers forbid namespaces.
+const ALLOWED: [&str; 7] = [
+    // Many containers forbid namespaces, and only root can create cgroups.
+    "this machine does not let tests create cgroups",
     "tests may not mount a small disk",
     "tests may not mount /proc",
     "tests may not create network namespaces",
     // `make soak` runs these.
     "OLDER_BINARY names no earlier version",
     "only with SOAK",
-    // `make soak` skips these, and `make test` runs them.
+    // `make soak` skips these, and `make test-all` runs them.
     "only with a debug build",
-    // Another test runs the same file with what it needs.
-    "DUNLIN_KILLER is not set",
-    "the server waits 120 s before it pings",
 ];
 
 /// Reports that the running test is skipped, and why.
 ///
 /// # Panics
-/// With `CI=true`, unless the reason is on the list above.
+/// If the runner would count the test as passed. With `CI=true` also if the reason is not on the list above.
 pub fn skipped(why: &str) {
     check(std::env::var("CI").ok().as_deref(), why);
-    let thread = std::thread::current();
-    let line = format!("SKIPPED {}: {why}\n", thread.name().unwrap_or("a test"));
-    eprint!("{line}");
-    // The runner hides the output of tests that pass.
-    let path = repository().join("target/skipped.txt");
-    if let Ok(mut list) = OpenOptions::new().create(true).append(true).open(path) {
-        list.write_all(line.as_bytes())
-            .expect("the list is writable");
-    }
+    eprintln!("SKIPPED {}: {why}", records::test_name());
+    let Some(folder) = records::folder() else {
+        panic!("this test cannot run: {why}");
+    };
+    let mut options = OpenOptions::new();
+    let file = options
+        .create(true)
+        .append(true)
+        .open(folder.join("skipped"));
+    file.and_then(|mut file| writeln!(file, "{why}"))
+        .expect("the records are writable");
 }
 
 fn check(ci: Option<&str>, why: &str) {

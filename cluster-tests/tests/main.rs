@@ -82,6 +82,7 @@ mod observation {
     pub(crate) mod console;
     mod console_page;
     mod console_tools;
+    mod dashboard_address;
     mod evidence;
     mod json_logs;
     mod memory_status;
@@ -114,9 +115,9 @@ mod protocols {
 mod repository {
     mod docs;
     mod guarantees;
-    mod lints;
     mod prerequisites;
     pub(crate) mod tidy;
+    mod tiers;
 }
 
 /// Data directories and their formats.

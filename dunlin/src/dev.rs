@@ -83,11 +83,12 @@ fn greet(clients: SocketAddr, admin: SocketAddr, config: &Dev) {
     } else {
         String::new()
     };
+    let dunlin = crate::invocation::of_this_program();
     let tools = if tools_reach_it {
         format!(
-            ", or in two terminals:\n\n  \
-             dunlin sub logs{url}{app_flag}\n  \
-             tail -f some.log | dunlin pub logs{url}{app_flag}\n"
+            ", or in two other terminals:\n\n  \
+             {dunlin} sub logs{url}{app_flag}\n  \
+             {dunlin} pub logs hello{url}{app_flag}\n"
         )
     } else {
         ".\n".to_owned()

@@ -2,6 +2,7 @@
 
 /// Returns memory to the system after a load peak, from a background thread. `Cargo.toml` compares
 /// the allocators.
+#[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
@@ -17,6 +18,7 @@ mod dev;
 )]
 mod gateway;
 mod help;
+mod invocation;
 mod mastodon;
 #[expect(clippy::disallowed_methods, reason = "shell: starts the components")]
 mod node;
@@ -207,7 +209,7 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::History(options) => cli::history::run(&options),
         Command::Channels(options) => cli::channels::run(&options),
         Command::Verify(options) => verify::run(&options),
-        Command::Bench(options) => bench::run(&options),
+        Command::Bench(options) => bench::run(&options, cfg!(optimised)),
         Command::Status(options) => cli::status::run(&options),
         Command::Top(options) => cli::top::run(&options),
         Command::Inspect(options) => cli::inspect::run(&options),

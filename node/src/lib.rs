@@ -264,7 +264,7 @@ pub fn start(
     shutdown: watch::Receiver<bool>,
 ) -> BoxFuture<'static, Result<Node, Error>> {
     // A future is compiled in the crate that awaits or boxes it. The box keeps the tasks of the
-    // node in this crate, which is optimised in every profile that runs it.
+    // node in this crate, so that its own level of optimisation applies to them.
     Box::pin(start_tasks(config, view, saved, bus, metrics, shutdown))
 }
 

@@ -7,7 +7,7 @@ import { CONFIG, NAMES, client, post, publish, revoke, tokenOf } from "./revocab
 import { Place, SHOP, patiently } from "./servers.mjs";
 import { http } from "./wire.mjs";
 
-const [ROUNDS, KILLS, LANES] = [1000, 3, 12];
+const [ROUNDS, KILLS, LANES] = ["SOAK" in process.env ? 1000 : 150, 3, 12];
 const cluster = (t) => new Place(t).cluster({}, { config: CONFIG }, { config: CONFIG });
 const read = async ({ at }, token) => (await http(`/apps/${SHOP.id}/channels/private-room/history`, { at, headers: { authorization: `Bearer ${token}` } })).status;
 
@@ -19,7 +19,10 @@ test("no revoked client gets what is published right after the answer, while nod
   const kill = async () => {
     for (; goesOn(); kills++) {
       const node = nodes[kills % nodes.length];
-      await sleep(1000).then(() => node.stop("SIGKILL"));
+      await sleep(1000);
+      // On busy cores, an owner can have dropped a slow standby meanwhile. The kill would then take the last copy.
+      await Promise.all(nodes.map((each) => each.ready("?protected")));
+      await node.stop("SIGKILL");
       await sleep(kills % 2 ? 4000 : 200);
       node.start();
       await Promise.all(nodes.map((each) => each.ready("?protected")));

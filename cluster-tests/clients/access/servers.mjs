@@ -3,10 +3,11 @@
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdtempSync, renameSync, rmSync, writeFileSync } from "node:fs";
+import { createWriteStream, mkdtempSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { freePort } from "../port.mjs";
+import { send } from "../signals.mjs";
 import { PATIENCE_MS, now, run } from "../tokens/support.mjs";
 import { eventually } from "../wait.mjs";
 import { CentrifugeWire, http, jwt } from "./wire.mjs";
@@ -65,6 +66,7 @@ export class Place {
         self.configure(config);
         this.#children.push((child = spawn(program, words, { env, stdio: ["ignore", "ignore", "pipe"] })));
         child.stderr.on("data", (data) => (self.log += data));
+        if (process.env.LOGS) child.stderr.pipe(createWriteStream(join(process.env.LOGS, `${name}-${child.pid}.log`)));
       },
       ready: (query = "") =>
         patiently(() => `${name} to be ready: ${self.log}`, async () => {
@@ -72,7 +74,7 @@ export class Place {
           return (await fetch(`http://${admin}/readyz${query}`).catch(() => {}))?.ok;
         }),
       stop: (signal = "SIGTERM") => end(child, signal),
-      signal: (name) => child.kill(name),
+      signal: (name) => send(child.pid, name),
       async restart(changes) {
         await self.stop();
         self.start(changes);

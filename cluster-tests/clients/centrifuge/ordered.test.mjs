@@ -7,7 +7,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { Bare, api, backend, far, near, post, range, unique } from "./support.mjs";
 
 /** Users that run at once, and the rounds of each. */
-const [USERS, ROUNDS] = [10, 100];
+const [USERS, ROUNDS] = [10, "SOAK" in process.env ? 100 : 20];
 
 /** The ways to send commands that depend on each other. */
 const WAYS = {

@@ -2,9 +2,9 @@
 
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
-import { readFile, readdir } from "node:fs/promises";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
+import { send as sendSignal } from "../signals.mjs";
 import { eventually } from "../wait.mjs";
 import { balanced, count, message, open, received } from "./ledger.mjs";
 import { Page, agree, near, nodes, processes, seconds } from "./pages.mjs";
@@ -12,7 +12,7 @@ import { ofEach, settled } from "./processes.mjs";
 import { APIS, PROTOCOLS, answered, main } from "./protocols.mjs";
 import { fresh, publish } from "./traffic.mjs";
 
-const signal = (name, which) => process.kill(processes[name].pid, which);
+const signal = (name, which) => sendSignal(processes[name].pid, which);
 const [PAUSE_MS, RUN_MS] = [300, 100];
 
 /** Repeats an action until `work` has ended. Resolves to the seconds of each time. */
@@ -69,20 +69,10 @@ test("a gateway gets a quarter of the CPU", async () => {
   await balanced();
 });
 
-/** SIGSTOP wakes one thread, and the others go on until that one gets a core. */
-async function freeze(name) {
-  signal(name, "SIGSTOP");
-  const threads = `/proc/${processes[name].pid}/task`;
-  // A thread can end meanwhile.
-  const hasStopped = (id) => readFile(`${threads}/${id}/status`, "utf8").then((text) => /^State:\s+T/m.test(text), () => true);
-  const haveStopped = async () => (await Promise.all((await readdir(threads)).map(hasStopped))).every(Boolean);
-  await eventually(`${name} to stop`, haveStopped, { intervalMs: 2 });
-}
-
 test("a delivery waits for its gateway", async () => {
   const channel = fresh("news");
   const [client, before] = [await PROTOCOLS.Pusher({ user: "ann", channels: [channel] }), await Page.read()];
-  await freeze("g1");
+  signal("g1", "SIGSTOP");
   const began = seconds();
   await Promise.all([publish(channel), sleep(2 * PAUSE_MS)]);
   signal("g1", "SIGCONT");

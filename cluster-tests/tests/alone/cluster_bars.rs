@@ -1,5 +1,5 @@
 //! Measures how long a cluster takes to start, and a publication to pass through it.
-//! `make test` checks that the figures exist, and `make soak` compares them with the bars.
+//! `make nightly` checks that the figures exist, and `make soak` compares them with the bars.
 
 use std::time::Duration;
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use cluster_tests::client::{Pusher, metric_at};
 use cluster_tests::cluster::Cluster;
+use cluster_tests::memory::without_caches;
 use cluster_tests::process::Dev;
 use cluster_tests::{eventually, pace};
 use futures_util::future::try_join_all;
@@ -32,7 +33,17 @@ fn channels() -> Result<usize> {
 #[tokio::test(flavor = "multi_thread")]
 async fn channels_cost_the_owners_little_and_nats_nothing() -> Result<()> {
     let count = channels()?;
-    let cluster = Cluster::start().await?;
+    let nodes = ["n1", "n2", "n3"];
+    let mut cluster = Cluster::empty(&nodes).await?;
+    for name in nodes {
+        let command = cluster.node_command(name, &[]).await?;
+        cluster.add_node_by(name, without_caches(command)).await?;
+    }
+    for name in ["g1", "g2"] {
+        cluster.add_gateway(name, &[]).await?;
+    }
+    cluster.ready().await;
+    cluster.protected().await;
     // Ten channels first, so that the costs of the first use are not measured.
     let mut clients = follow(&cluster, 0, 10).await?;
     let subscriptions = subscriptions(&cluster).await?;
@@ -115,8 +126,7 @@ async fn subscriptions(cluster: &Cluster) -> Result<Vec<f64>> {
     try_join_all(counts).await
 }
 
-/// Waits until memory has stopped falling. A burst of requests leaves free pages, which the
-/// allocator returns within a second.
+/// Waits until memory has stopped falling. The buffers of a burst of requests are freed within a second.
 async fn settled_rss(cluster: &Cluster) -> Result<u64> {
     let mut last = rss(cluster)?;
     for _ in 0..20 {
@@ -130,10 +140,10 @@ async fn settled_rss(cluster: &Cluster) -> Result<u64> {
     bail!("memory keeps falling")
 }
 
-/// Resident memory of all nodes together.
+/// Resident memory of all nodes together, without their code.
 fn rss(cluster: &Cluster) -> Result<u64> {
     let nodes = cluster.nodes.values();
-    nodes.map(|node| Ok(node.usage()?.resident_bytes)).sum()
+    nodes.map(|node| Ok(node.usage()?.anonymous_bytes)).sum()
 }
 
 fn sum(page: &str, family: &str) -> f64 {

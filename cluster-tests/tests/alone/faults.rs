@@ -2,13 +2,14 @@
 //! `dunlin verify` creates the load and checks the result: no acknowledged publication is
 //! lost, duplicated or reordered, and every gap is announced.
 //!
-//! `make test` repeats each fault a few times, with a load that a busy machine can
+//! `make test-all` repeats each fault a few times, with a load that a busy machine can
 //! handle. `make soak` sets `SOAK`, for the load and the repetitions of the bars in
 //! docs/guarantees.md.
 
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use cluster_tests::bar::promised;
 use cluster_tests::client::metric_at;
 use cluster_tests::cluster::{BUS_HEALS, Cluster};
 use cluster_tests::nats::NatsServer;
@@ -280,7 +281,7 @@ async fn connections_to_the_bus_fail_in_one_direction() -> Result<()> {
                 proxy.heal();
                 let took = works(&cluster).await?;
                 println!("{way:?}: works again after {took:?}");
-                assert!(took < BUS_HEALS, "{way:?}: {took:?}");
+                assert!(took < promised(BUS_HEALS), "{way:?}: {took:?}");
             }
             proxy.cut();
             works(&cluster).await?;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use bytes::Bytes;
+use cluster_tests::bar::promised;
 use cluster_tests::client::Pusher;
 use cluster_tests::disturbed::{Disturbance, answer_instead, disturbed, obedient};
 use cluster_tests::eventually;
@@ -77,7 +78,7 @@ async fn torn_interest_heals_within_ten_seconds_every_time() -> Result<()> {
             bail!("{channel} was not torn: {torn:?}")
         };
         let took = since.elapsed();
-        assert!(took <= HEALS_WITHIN, "{channel}: {took:?}");
+        assert!(took <= promised(HEALS_WITHIN), "{channel}: {took:?}");
         longest = longest.max(took);
     }
     println!("{TRIES} of {TRIES} healed, the last after {longest:?}");

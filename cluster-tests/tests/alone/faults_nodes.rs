@@ -2,7 +2,7 @@
 //! result, as in `faults.rs`. The tests also measure how long a channel is interrupted
 //! when its owner fails.
 //!
-//! `make test` repeats each fault a few times, with a load that a busy machine can
+//! `make test-all` repeats each fault a few times, with a load that a busy machine can
 //! handle. `make soak` sets `SOAK`, for the load and the repetitions of the bars. Each test
 //! draws what the nodes write to their logs.
 #![expect(

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use cluster_tests::bar::promised;
 use cluster_tests::client::{get, signed_query};
 use cluster_tests::cluster::Cluster;
 use cluster_tests::durations::Durations;
@@ -57,7 +58,7 @@ async fn the_members_of_a_killed_gateway_leave_once_and_in_time() -> Result<()> 
     }
     println!("members of killed gateways have left: {leaving}");
     println!("answers of the API meanwhile: {asking}");
-    ensure!(leaving.percentile(100) < LEAVES);
+    ensure!(leaving.percentile(100) < promised(LEAVES));
     if is_soak() {
         let most = Duration::from_millis(20);
         bar::at_most("p99 of member lists", asking.percentile(99), most);
@@ -86,7 +87,7 @@ async fn a_gateway_is_killed(
     let mut twin = Member::join(&here, channel, "twin").await?;
     let mut all: BTreeSet<String> = names("lost", 10).into_iter().collect();
     all.extend(["watcher".to_owned(), "twin".to_owned()]);
-    watcher.sees(&all, LEAVES).await?;
+    watcher.sees(&all, promised(LEAVES)).await?;
     ensure!(twin.users == all, "{:?}", twin.users);
     lasts(SETTLES).await;
     cluster.kill_gateway("g2").await?;
@@ -112,14 +113,14 @@ async fn a_gateway_is_killed(
             break;
         }
         ensure!(
-            since.elapsed() < 2 * LEAVES,
+            since.elapsed() < 2 * promised(LEAVES),
             "still there: {:?}",
             watcher.users
         );
     }
     leaving.push(since.elapsed());
     ensure!(users(&here, channel).await?.0 == left, "the list differs");
-    twin.sees(&left, LEAVES).await?;
+    twin.sees(&left, promised(LEAVES)).await?;
     watcher.is_quiet(QUIET).await?;
     drop(lost);
     Ok(())
@@ -162,7 +163,7 @@ async fn an_owner_is_killed(
     }
     let all: BTreeSet<String> = ["a", "b", "gone"].map(Into::into).into();
     for member in &mut members {
-        member.sees(&all, LEAVES).await?;
+        member.sees(&all, promised(LEAVES)).await?;
     }
     cluster.kill_node(node).await?;
     // These members leave while the channels have no owner.
@@ -177,7 +178,7 @@ async fn an_owner_is_killed(
         completing.push(completes.await??);
     }
     for member in &mut members {
-        member.sees(&left, 2 * LEAVES).await?;
+        member.sees(&left, 2 * promised(LEAVES)).await?;
     }
     for channel in &channels {
         let (listed, is_complete) = users(&gateways[0], channel).await?;
@@ -228,7 +229,7 @@ async fn members_stay_when_the_nodes_have_lost_the_roster() -> Result<()> {
     }
     let all: BTreeSet<String> = ["a", "b"].map(Into::into).into();
     for member in &mut members {
-        member.sees(&all, LEAVES).await?;
+        member.sees(&all, promised(LEAVES)).await?;
     }
     // Two of three nodes are restarted and have lost all their memory.
     for name in ["n2", "n3"] {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use cluster_tests::bad_disk::BadDisk;
+use cluster_tests::bar::promised;
 use cluster_tests::client::metric_at;
 use cluster_tests::cluster::Cluster;
 use cluster_tests::traffic::{END, Follower, Publisher};
@@ -61,8 +62,8 @@ impl Setup {
             }
             anyhow::Ok(())
         });
-        let served = timeout(TAKEOVER, try_join_all(served)).await;
-        ensure!(served.is_ok(), "{data}: not served within {TAKEOVER:?}");
+        let served = timeout(promised(TAKEOVER), try_join_all(served)).await;
+        ensure!(served.is_ok(), "{data}: not served in time");
         served?.map(drop)
     }
 

@@ -7,6 +7,7 @@
 use std::time::Instant;
 
 use anyhow::Result;
+use cluster_tests::bar::promised;
 use cluster_tests::client::{Answer, get};
 use cluster_tests::cluster::{BUS_HEALS, Cluster};
 use cluster_tests::eventually;
@@ -101,12 +102,15 @@ async fn a_bus_that_was_away_is_used_again_within_ten_seconds() -> Result<()> {
         for (publisher, channel) in publishers.iter_mut().zip(&channels) {
             let data = round.to_string();
             while publisher.try_publish(channel, &data).await?.status != 200 {
-                assert!(began.elapsed() < BUS_HEALS, "nothing is published");
+                assert!(
+                    began.elapsed() < promised(BUS_HEALS),
+                    "nothing is published"
+                );
             }
         }
         everything_works(&cluster, &format!("round-{round}")).await?;
         let took = began.elapsed();
-        assert!(took < BUS_HEALS, "it took {took:?}");
+        assert!(took < promised(BUS_HEALS), "it took {took:?}");
         cluster.ready().await;
     }
     for channel in &channels {

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
+use cluster_tests::bar::promised;
 use cluster_tests::client::{EventStream, Pusher, get, post_event_to, post_event_with};
 use cluster_tests::disturbed::{Disturbance, answer_instead, disturbed, obedient};
 use cluster_tests::eventually;
@@ -385,7 +386,7 @@ async fn interest_heals_by_itself() -> Result<()> {
     })
     .await;
     let took = swallowed.elapsed();
-    assert!(took <= Duration::from_secs(10), "{took:?}");
+    assert!(took <= promised(Duration::from_secs(10)), "{took:?}");
     // The gateway has received a position that does not exist. It announces that as a gap, and then
     // publications arrive.
     let event = json!({ "name": "e", "channel": "lied-to", "data": "after" });

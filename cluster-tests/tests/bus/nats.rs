@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use bytes::Bytes;
+use cluster_tests::bar::promised;
 use cluster_tests::client::{Pusher, get, metric_at, publish};
 use cluster_tests::cluster::Cluster;
 use cluster_tests::nats::{self, Folder, NatsServer};
@@ -29,7 +30,7 @@ use tracing_subscriber::filter::dynamic_filter_fn;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
-/// Longest time on a busy machine for a call that must not block.
+/// Longest time for a call that must not block.
 const AT_ONCE: Duration = Duration::from_millis(200);
 
 pub(crate) fn options(servers: &str) -> NatsOptions {
@@ -207,18 +208,21 @@ async fn subscriptions_work_again_after_the_server_was_killed() -> Result<()> {
         here.publish(&to, Bytes::from_static(b"meanwhile"))?;
         longest = longest.max(began.elapsed());
     }
-    assert!(longest < AT_ONCE, "publish waited for {longest:?}");
+    assert!(
+        longest < promised(AT_ONCE),
+        "publish waited for {longest:?}"
+    );
     assert_eq!(here.stats().unsent - unsent, 100_000);
     // This includes subscriptions that are made while the server is down.
     let late = subject("node.b");
-    let mut second = timeout(AT_ONCE, there.subscribe(late.clone())).await??;
+    let mut second = timeout(promised(AT_ONCE), there.subscribe(late.clone())).await??;
 
     server.restart().await?;
     let began = Instant::now();
     flows(&here, &to, &mut subscription, "after").await;
     flows(&here, &late, &mut second, "after").await;
     assert!(
-        began.elapsed() < Duration::from_secs(10),
+        began.elapsed() < promised(Duration::from_secs(10)),
         "{:?}",
         began.elapsed()
     );
@@ -250,11 +254,14 @@ async fn hung_server_is_given_up_without_blocking_publishers() -> Result<()> {
         .await
         .context("the connection is closed")?;
     assert!(
-        hung.elapsed() < Duration::from_secs(10),
+        hung.elapsed() < promised(Duration::from_secs(10)),
         "{:?}",
         hung.elapsed()
     );
-    assert!(longest < AT_ONCE, "publish waited for {longest:?}");
+    assert!(
+        longest < promised(AT_ONCE),
+        "publish waited for {longest:?}"
+    );
     assert!(
         bus.stats().unsent > 0,
         "the queue of unsent messages is bounded"

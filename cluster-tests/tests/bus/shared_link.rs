@@ -72,6 +72,52 @@ fn numbers(count: usize) -> Vec<String> {
     (0..count).map(|number| number.to_string()).collect()
 }
 
+#[tokio::test]
+async fn a_split_channel_is_sent_once_and_counted_in_its_shard() -> Result<()> {
+    let (mut cluster, gateways) = (Cluster::start().await?, &GATEWAYS[..4]);
+    for name in &gateways[2..] {
+        cluster.add_gateway(name, &[]).await?;
+    }
+    cluster.ready().await;
+    cluster.protected().await;
+    let (channels, mut followers) = (["hot".to_owned()], Vec::new());
+    for name in gateways {
+        followers.push(Follower::by_socket(&address(&cluster, name), &channels).await?);
+        followers.push(Follower::by_stream(&address(&cluster, name), &channels).await?);
+    }
+    all_read(&cluster).await;
+    let mut publisher = Publisher::connect(&address(&cluster, "g1")).await?;
+    for data in numbers(19).iter().map(String::as_str).chain([END]) {
+        publisher.publish("hot", data).await?;
+    }
+    for follower in followers {
+        assert_eq!(follower.received().await?["hot"], numbers(19));
+    }
+
+    let shown = Cluster::inspect_channel(&cluster.gateway("g1").admin, "hot").await?;
+    let owner = cluster.node(shown["owner"]["id"].as_str().context("an owner")?);
+    let shard = format!("shard=\"{}\"", shown["shard"]);
+    let count = async |what: &str| {
+        let name = format!("dunlin_shard_{what}_total");
+        metric_at(&owner.admin, &name, &[&shard]).await
+    };
+    let reported = eventually("the gateways report their deliveries", async || {
+        count("deliveries")
+            .await
+            .ok()
+            .filter(|count| *count >= 160.0)
+    });
+    assert_eq!(reported.await, 160.0, "one for each client");
+    assert_eq!(count("publications").await?, 20.0);
+    assert_eq!(
+        count("fanout_messages").await?,
+        80.0,
+        "one for each gateway"
+    );
+    assert_eq!(count("copies").await?, 20.0, "NATS makes the other copies");
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_channel_of_all_gateways_costs_one_copy_and_survives_a_restart_of_the_bus() -> Result<()>
 {

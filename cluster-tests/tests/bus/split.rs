@@ -7,6 +7,7 @@
 use std::time::Instant;
 
 use anyhow::Result;
+use cluster_tests::bar::promised;
 use cluster_tests::client::metric_at;
 use cluster_tests::cluster::{BUS_HEALS, Cluster};
 use cluster_tests::eventually;
@@ -59,12 +60,15 @@ async fn cut(cluster: &Cluster, route: &TcpProxy, healed: impl Future<Output = (
         for (number, publisher) in publishers.iter_mut().enumerate() {
             let data = number.to_string();
             while publisher.try_publish(channel, &data).await?.status != 200 {
-                assert!(began.elapsed() < BUS_HEALS, "{channel} is not served");
+                assert!(
+                    began.elapsed() < promised(BUS_HEALS),
+                    "{channel} is not served"
+                );
             }
         }
     }
     let took = began.elapsed();
-    assert!(took < BUS_HEALS, "it took {took:?}");
+    assert!(took < promised(BUS_HEALS), "it took {took:?}");
     for channel in &channels {
         publishers[0].publish(channel, END).await?;
     }

@@ -6,9 +6,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
+use cluster_tests::bar::promised;
 use cluster_tests::client::{EventStream, Pusher, metric, post_event, publish};
 use cluster_tests::process::{Dev, Tool, command, run_command};
 use cluster_tests::traffic::Publisher;
@@ -33,7 +34,7 @@ async fn from_start_to_the_first_message_in_under_a_second() -> Result<()> {
     publish(&server, "first", "e", "hello").await?;
     assert_eq!(client.frame().await?["data"], "hello");
     let took = began.elapsed();
-    assert!(took.as_secs_f64() < 1.0, "it took {took:?}");
+    assert!(took < promised(Duration::from_secs(1)), "it took {took:?}");
     Ok(())
 }
 

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use cluster_tests::bar::promised;
 use cluster_tests::client::{get, publish};
 use cluster_tests::cluster::{Cluster, free_udp_address, is_ready};
 use cluster_tests::nats::{Folder, NatsServer};
@@ -221,7 +222,7 @@ async fn unusable_certificates_are_refused_with_advice() -> Result<()> {
     assert_eq!(is_ready(&stranger.admin).await, None);
     let began = Instant::now();
     assert!(stranger.terminate().await?.success());
-    assert!(began.elapsed() < END, "{:?}", began.elapsed());
+    assert!(began.elapsed() < promised(END), "{:?}", began.elapsed());
     ready(&one).await;
     assert_eq!(members(&one).await.len(), 1);
     Ok(())
@@ -404,7 +405,11 @@ async fn two_nodes_are_warned_and_one_alone_is_not_ready() -> Result<()> {
     let wait = Duration::from_secs(3);
     let began = Instant::now();
     assert!(left.terminate().await?.success());
-    assert!(began.elapsed() < wait + END, "{:?}", began.elapsed());
+    assert!(
+        began.elapsed() < wait + promised(END),
+        "{:?}",
+        began.elapsed()
+    );
     let log = left.log();
     assert!(log.contains("no shards can be moved away"), "{log}");
     Ok(())
@@ -502,7 +507,7 @@ async fn invalid_bytes_harm_no_node() -> Result<()> {
     assert!(node.log().lines().count() < 200, "{}", node.log());
     let began = Instant::now();
     assert!(node.terminate().await?.success());
-    assert!(began.elapsed() < END, "{:?}", began.elapsed());
+    assert!(began.elapsed() < promised(END), "{:?}", began.elapsed());
     Ok(())
 }
 

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
+use cluster_tests::bar::promised;
 use cluster_tests::client::{EventStream, Pusher, get, metric_at, post_event_to};
 use cluster_tests::cluster::{Cluster, with_wrong_clock};
 use cluster_tests::process::run;
@@ -110,7 +111,10 @@ async fn a_node_restarts(killed: bool) -> Result<()> {
         let data = published.to_string();
         let sent = Instant::now();
         at_others.publish(unharmed, &data).await?;
-        assert!(sent.elapsed() < Duration::from_secs(2), "no delay");
+        assert!(
+            sent.elapsed() < promised(Duration::from_secs(2)),
+            "no delay"
+        );
         assert_eq!(unharmed_socket.frame().await?["data"], data);
         published += 1;
     }

@@ -66,6 +66,23 @@ async fn a_publication_reaches_clients_of_every_gateway() -> Result<()> {
     Ok(())
 }
 
+#[tokio::test]
+async fn websockets_and_event_streams_of_all_gateways_receive_one_order() -> Result<()> {
+    let cluster = Cluster::start().await?;
+    cluster.protected().await;
+    let (channels, sent) = (names("room", 3), names("line", 20));
+    let followers = followers(&cluster, &channels).await?;
+    let mut publishers = publishers(&cluster, 1).await?;
+    for (number, data) in sent.iter().map(String::as_str).chain([END]).enumerate() {
+        for channel in &channels {
+            publishers[number % 2].publish(channel, data).await?;
+        }
+    }
+    let expected = Deliveries::from_iter(channels.into_iter().map(|name| (name, sent.clone())));
+    assert_eq!(received(followers).await?, vec![expected; 4]);
+    Ok(())
+}
+
 /// Publishes one after another through both gateways. Each publication is acknowledged
 /// before the next is sent, so only one order is right.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -4,7 +4,8 @@ use anyhow::{Context, Result};
 use cluster_tests::certificate::Certificate;
 use cluster_tests::client::metric;
 use cluster_tests::cluster::Cluster;
-use cluster_tests::process::{Dev, command, run, run_command};
+use cluster_tests::nats::Folder;
+use cluster_tests::process::{Dev, command, is_skipped_in_release, run, run_command};
 use serde_json::Value;
 
 use crate::commands::centrifuge_tools::{fails, report};
@@ -43,6 +44,30 @@ async fn many_small_channels_are_measured() -> Result<()> {
     assert_eq!(number(&report, "/connections_lost")?, 0.0);
     assert!(number(&report, "/latency_us/p50")? > 0.0);
     assert_eq!(number(&report, "/floor_sockets_at_a_time")?, 3.0);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_build_that_is_not_fully_optimised_says_so() -> Result<()> {
+    if is_skipped_in_release() {
+        return Ok(());
+    }
+    let folder = Folder::new()?;
+    for load in ["fanout --subscribers 5 --no-floor", "publish --in-flight 1"] {
+        let ended = run(format!("bench {load} --seconds 1").split(' ')).await?;
+        assert!(ended.stderr.contains("not fully optimised"), "{ended:?}");
+        let report: Value = serde_json::from_str(&ended.stdout)?;
+        assert_eq!(report["optimised"], false, "{report}");
+
+        let file = folder.file("run.json", &ended.stdout)?;
+        let mut compare = command(["bench", "--compare"]);
+        compare.args([&file, &file]);
+        let compared = run_command(compare, "").await?;
+        assert!(
+            compared.stderr.contains("not fully optimised"),
+            "{compared:?}"
+        );
+    }
     Ok(())
 }
 

@@ -1,15 +1,64 @@
 //! What a new user types: a first configuration file, and typical mistakes.
 
 use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
 
 use anyhow::{Context, Result};
 use cluster_tests::nats::Folder;
-use cluster_tests::process::{CommandOutput, Dev, command, run, run_command};
+use cluster_tests::process::{
+    CommandOutput, Dev, Tool, binary, command, command_of, run, run_command,
+};
 
 async fn run_in(folder: &Folder, line: &str) -> Result<CommandOutput> {
     let mut command = command(line.split(' '));
     command.current_dir(folder.path(""));
     run_command(command, "").await
+}
+
+/// The commands that a program offers in its greeting, and the running server.
+async fn offered(program: &Path, path: &Path) -> Result<(Vec<String>, Tool)> {
+    let mut dev = command_of(
+        program,
+        ["dev", "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0"],
+    );
+    dev.env("PATH", path);
+    let (mut server, mut commands) = (Tool::start_command(dev)?, Vec::new());
+    while commands.len() < 2 {
+        let line = server.line().await?;
+        commands.extend(line.contains(" logs ").then(|| line.trim().to_owned()));
+    }
+    Ok((commands, server))
+}
+
+#[tokio::test]
+async fn the_commands_of_the_greeting_work_as_printed() -> Result<()> {
+    let folder = Folder::new()?;
+    let (own, other) = (folder.path("Ann's $HOME"), folder.path("other"));
+    std::fs::create_dir(&own)?;
+    std::fs::create_dir(&other)?;
+    let program = own.join("dunlin");
+    std::fs::copy(binary(), &program)?;
+    std::os::unix::fs::symlink("/bin/false", other.join("dunlin"))?;
+    // The PATH has no such program, another one of this name, or this one.
+    for path in [&folder.path(""), &other, &own] {
+        let (commands, _server) = offered(&program, path).await?;
+        assert_eq!(
+            commands[0].starts_with("dunlin "),
+            *path == own,
+            "{commands:?}"
+        );
+        let in_shell = |line: &str| {
+            let mut shell = command_of("/bin/sh".as_ref(), ["-c", &format!("exec {line}")]);
+            shell.env("PATH", path).current_dir("/");
+            shell
+        };
+        let mut sub = Tool::start_command(in_shell(&commands[0]))?;
+        sub.note("subscribed").await?;
+        let published = run_command(in_shell(&commands[1]), "").await?;
+        assert!(published.status.success(), "{published:?}");
+        assert_eq!(sub.line().await?, "hello");
+    }
+    Ok(())
 }
 
 #[tokio::test]

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use cluster_tests::bad_disk::BadDisk;
+use cluster_tests::bar::promised;
 use cluster_tests::client::{get, metric};
 use cluster_tests::cluster::Cluster;
 use cluster_tests::process::{Dev, run};
@@ -38,13 +39,17 @@ async fn status(admin: &str, code: i32) -> Option<String> {
 
 /// Waits until the gateway has raised the condition for the `nth` time.
 async fn is_noticed(gateway: &Dev, nth: usize) {
-    eventually_within(NOTICED, "the gateway raises a condition", async || {
-        let log = gateway.log();
-        let raised = log
-            .lines()
-            .filter(|line| line.contains(FAILING) && line.contains("n1"));
-        (raised.count() == nth).then_some(())
-    })
+    eventually_within(
+        promised(NOTICED),
+        "the gateway raises a condition",
+        async || {
+            let log = gateway.log();
+            let raised = log
+                .lines()
+                .filter(|line| line.contains(FAILING) && line.contains("n1"));
+            (raised.count() == nth).then_some(())
+        },
+    )
     .await;
 }
 
@@ -87,10 +92,14 @@ async fn an_idle_durable_server_whose_disk_hangs_is_not_served() -> Result<()> {
     assert!(status(&server.admin, 0).await.is_some());
 
     disk.hang();
-    eventually_within(NOTICED, "status names the failing probes", async || {
-        let text = status(&server.admin, 1).await?;
-        text.contains("publishes get no answer").then_some(())
-    })
+    eventually_within(
+        promised(NOTICED),
+        "status names the failing probes",
+        async || {
+            let text = status(&server.admin, 1).await?;
+            text.contains("publishes get no answer").then_some(())
+        },
+    )
     .await;
     disk.heal();
     eventually("all is served again", || status(&server.admin, 0)).await;

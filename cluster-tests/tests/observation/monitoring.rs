@@ -29,14 +29,23 @@ fn alerts_dashboards_and_runbooks_agree() {
     );
 }
 
+#[test]
+fn rules_and_their_sources_pass_the_linters() {
+    make("lint");
+}
+
 /// Also compares the generated files with their sources.
 #[test]
 fn every_alert_fires_when_it_should() {
+    make("test");
+}
+
+fn make(target: &str) {
     for tool in ["jsonnet", "jsonnetfmt", "promtool"] {
         if !run(tool, &["--version"]) {
             skipped(&format!("{tool} is not installed"));
             return;
         }
     }
-    run("make", &["lint", "test"]);
+    run("make", &[target]);
 }

@@ -462,8 +462,8 @@ async fn a_client_that_reads_too_slowly_is_disconnected_and_others_get_everythin
     let mut quick = Pusher::connect(&server).await?;
     quick.subscribe("flood").await?;
     let data = "x".repeat(100_000);
-    // The kernel also buffers some megabytes for the client that does not read.
-    for n in 0..200 {
+    // The outbox holds 1 MiB, and the kernel a quarter of that.
+    for n in 0..20 {
         publish(&server, "flood", &format!("n{n}"), &data).await?;
         assert_eq!(quick.frame().await?["event"], format!("n{n}"));
     }

@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 use cluster_tests::cluster::Cluster;
 use cluster_tests::nats::free_address;
 use cluster_tests::process::{Dev, binary, run_command};
-use cluster_tests::{repository, skipped};
+use cluster_tests::{records, repository, skipped};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::process::Command;
@@ -131,8 +131,12 @@ async fn limits_of_an_app() -> Result<()> {
 
 /// Runs a test file with clients at two gateways and three nodes.
 pub(crate) async fn across_gateways(file: &str) -> Result<()> {
+    across_gateways_with(APPS, file).await
+}
+
+async fn across_gateways_with(config: &str, file: &str) -> Result<()> {
     let mut cluster = Cluster::start().await?;
-    cluster.add_gateways_of(APPS, &["c1", "c2"]).await?;
+    cluster.add_gateways_of(config, &["c1", "c2"]).await?;
     // Without standbys, a node that stalls on a busy machine would lose publications.
     cluster.protected().await;
     let gateways = ["c1", "c2"].map(|name| &cluster.gateways[name]);
@@ -181,7 +185,8 @@ pub(crate) async fn on_one_server(file: &str, arguments: &[&str]) -> Result<()> 
 
 #[tokio::test]
 async fn protocol_across_gateways() -> Result<()> {
-    across_gateways("protocol.test.mjs").await
+    let pings_early = format!("activity_timeout_s = 2\n{APPS}");
+    across_gateways_with(&pings_early, "protocol.test.mjs").await
 }
 
 #[tokio::test]
@@ -427,6 +432,7 @@ pub(crate) async fn run_node_test(
         .current_dir(&folder)
         .envs(places.iter().map(|(name, place)| (*name, place)))
         .env("DUNLIN", binary())
+        .envs(records::folder().map(|folder| ("LOGS", folder)))
         .stdin(Stdio::null())
         .kill_on_drop(true);
     let output = timeout(PATIENCE, node.output())
@@ -447,7 +453,9 @@ pub(crate) async fn run_node_test(
             .any(|line| line.contains(" pass ") && !line.ends_with(" 0")),
         "{file} ran no test:\n{printed}"
     );
-    skips(&printed).into_iter().for_each(skipped);
+    for why in skips(&printed) {
+        skipped(&format!("{why} (the other tests of {file} have passed)"));
+    }
     for (_, figure) in printed
         .lines()
         .filter_map(|line| line.split_once("figure: "))

@@ -2,11 +2,13 @@
 
 use std::fmt::Write;
 use std::fs;
+use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
 use cluster_tests::repository;
 
 use crate::repository::tidy::files;
+use crate::repository::tiers::listed;
 
 const MAPPING: &str = "cluster-tests/tests/repository/guarantees.txt";
 const PAGE: &str = "docs/reference/guarantee-tests.md";
@@ -77,6 +79,41 @@ fn named_tests_exist() -> Result<()> {
         missing.is_empty(),
         "{MAPPING} names tests that do not exist: {missing:?}"
     );
+    Ok(())
+}
+
+/// A promise that names a nightly test, or its file, also names one that CI runs: a function, or a
+/// file that has further tests.
+#[test]
+fn no_promise_is_tested_only_at_night() -> Result<()> {
+    let nightly = listed("nightly")?;
+    let is_nightly = |name: &str| {
+        nightly
+            .iter()
+            .any(|test| test.ends_with(&format!("::{name}")))
+    };
+    let sources = files("cluster-tests", ".rs");
+    let by_day = |path: &PathBuf| {
+        let text = fs::read_to_string(path).unwrap_or_default();
+        let tests = text
+            .split("#[")
+            .filter(|item| item.starts_with("test]") || item.starts_with("tokio::test"));
+        let names = tests.filter_map(|test| Some(test.split_once("fn ")?.1.split_once('(')?.0));
+        let names = Vec::from_iter(names);
+        names.is_empty() || names.iter().any(|name| !is_nightly(name))
+    };
+    for Promise { title, tests } in promises()? {
+        let (named_files, functions): (Vec<_>, Vec<_>) =
+            tests.iter().partition(|name| name.contains('.'));
+        let is_lost = !functions.is_empty() && functions.iter().all(|name| is_nightly(name));
+        ensure!(!is_lost, "only nightly tests check {title:?}");
+        for name in named_files {
+            let lost = sources
+                .iter()
+                .find(|path| path.ends_with(name) && !by_day(path));
+            ensure!(lost.is_none(), "{lost:?} checks {title:?} only at night");
+        }
+    }
     Ok(())
 }
 

@@ -246,7 +246,8 @@ fn the_soak_selects_every_file_that_depends_on_it() {
     let selected = script.lines().filter_map(|line| line.rsplit_once(" full "));
     let words = selected.flat_map(|(_, filters)| filters.split("&&").next());
     let filters: Vec<&str> = words.flat_map(str::split_whitespace).collect();
-    let uses = ["is_soak", " times", "(times"].map(|name| format!("{name}("));
+    let uses =
+        ["is_soak", " times", "(times", " promised", "(promised"].map(|name| format!("{name}("));
     let mut found = 0;
     for path in files("cluster-tests/tests", ".rs") {
         if uses.iter().any(|call| read(&path).contains(call)) {
@@ -273,5 +274,21 @@ fn tests_wait_for_conditions() {
         for name in ["sleep", "sleep_until"] {
             assert!(!text.contains(&format!("{name}(")), "{}", path.display());
         }
+    }
+}
+
+/// Only `signals::send` waits until a process has stopped.
+#[test]
+fn tests_stop_processes_through_the_harness() {
+    for path in [
+        files("cluster-tests/tests", ".rs"),
+        files("cluster-tests/src", ".rs"),
+    ]
+    .concat()
+    {
+        let text = read(&path);
+        let is_direct = text.contains("kill_process(") && text.contains("Signal::STOP");
+        let may = path.ends_with("src/signals.rs") || path.ends_with("tidy.rs");
+        assert!(may || !is_direct, "{}", path.display());
     }
 }

@@ -4,6 +4,7 @@ use anyhow::Result;
 use cluster_tests::client::post_event;
 use cluster_tests::cluster::{is_ready, with_wrong_clock};
 use cluster_tests::eventually;
+use cluster_tests::memory::without_caches;
 use cluster_tests::process::Dev;
 use cluster_tests::single::{AbsentClient, Single};
 use serde_json::json;
@@ -35,7 +36,7 @@ async fn a_start_does_not_load_expired_history() -> Result<()> {
     }
     server.kill().await?;
 
-    let a_minute_later = with_wrong_clock(place.command(CONFIG)?, 60);
+    let a_minute_later = with_wrong_clock(without_caches(place.command(CONFIG)?), 60);
     let server = Dev::start_command(a_minute_later).await?;
     let loaded_kib = peak_kib(&server).await?.saturating_sub(empty_kib);
     assert!(loaded_kib < 20_000, "the start has taken {loaded_kib} KiB");

@@ -47,7 +47,7 @@ impl Client {
     }
 
     async fn connect(address: &str) -> Result<Self> {
-        Self::on(TcpStream::connect(address).await?).await
+        Self::on(cluster_tests::client::connect(address).await?).await
     }
 
     async fn ask(&self, request: Request<Full<Bytes>>) -> Result<Response<Incoming>> {

@@ -188,7 +188,7 @@ async fn clients_that_read_too_slowly_are_disconnected() -> Result<()> {
     let stalled = follow(certificate.connect(&server, "http/1.1").await?, "news").await?;
     let mut other = follow(certificate.connect(&server, "http/1.1").await?, "news").await?;
     let data = "x".repeat(90_000);
-    for _ in 0..200 {
+    for _ in 0..20 {
         publish(&certificate, &server, &data).await?;
         frame(&mut other).await?;
     }

@@ -37,7 +37,12 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use dunlin_config::exit::{Exit, Failure};
-use report::Report;
+use serde_json::Value;
+
+use crate::terminal;
+
+/// The JSON member that says whether the benchmark ran in a fully optimised build.
+const OPTIMISED: &str = "optimised";
 
 #[derive(Debug, Args)]
 #[command(arg_required_else_help = true)]
@@ -92,34 +97,47 @@ enum Scenario {
     Sink(floor::SinkOptions),
 }
 
-pub fn run(options: &Options) -> Result<(), Failure> {
+/// `is_optimised`: whether this program is a fully optimised build.
+pub fn run(options: &Options, is_optimised: bool) -> Result<(), Failure> {
     if let Some(files) = &options.compare {
         return compare::run(files);
     }
-    match &options.scenario {
-        Some(Scenario::Fanout(options)) => print(&fanout::run(options)?),
-        Some(Scenario::Many(options)) => print(&fanout::run_many(options)?),
-        Some(Scenario::Flood(options)) => print(&flood::run(options)?),
-        Some(Scenario::Victim(options)) => print(&victim::run(options)?),
-        Some(Scenario::Idle(options)) => print(&idle::run(options)?),
-        Some(Scenario::Churn(options)) => print(&churn::run(options)?),
-        Some(Scenario::Storm(options)) => print(&storm::run(options)?),
-        Some(Scenario::Recover(options)) => print(&reconnect::recover(options)?),
-        Some(Scenario::Private(options)) => print(&reconnect::private(options)?),
-        Some(Scenario::Rewind(options)) => print(&reconnect::rewind(options)?),
-        Some(Scenario::History(options)) => print(&history::run(options)?),
-        Some(Scenario::Slow(options)) => print(&slow::run(options)?),
-        Some(Scenario::Publish(options)) => return publish::run(options),
-        Some(Scenario::Wide(options)) => print(&wide::run(options)?),
+    let report = match &options.scenario {
+        Some(Scenario::Fanout(options)) => fanout::run(options)?,
+        Some(Scenario::Many(options)) => fanout::run_many(options)?,
+        Some(Scenario::Flood(options)) => flood::run(options)?,
+        Some(Scenario::Victim(options)) => victim::run(options)?,
+        Some(Scenario::Idle(options)) => idle::run(options)?,
+        Some(Scenario::Churn(options)) => churn::run(options)?,
+        Some(Scenario::Storm(options)) => storm::run(options)?,
+        Some(Scenario::Recover(options)) => reconnect::recover(options)?,
+        Some(Scenario::Private(options)) => reconnect::private(options)?,
+        Some(Scenario::Rewind(options)) => reconnect::rewind(options)?,
+        Some(Scenario::History(options)) => history::run(options)?,
+        Some(Scenario::Slow(options)) => slow::run(options)?,
+        Some(Scenario::Wide(options)) => wide::run(options)?,
+        Some(Scenario::Publish(options)) => {
+            let report = publish::run(options)?;
+            print(&report.table(), report.json(), is_optimised);
+            return Ok(());
+        }
         Some(Scenario::Subscribers(options)) => return subscribers::run(options),
         Some(Scenario::Sink(options)) => return floor::sink(options),
         None => return Err(Exit::Usage.because("expected a scenario, or --compare A.json B.json")),
-    }
+    };
+    print(&report.table(), report.json(), is_optimised);
     Ok(())
 }
 
 /// Prints the table to stderr for people, and the JSON to stdout for programs.
-fn print(report: &Report) {
-    eprintln!("{}", report.table());
-    println!("{}", report.json());
+fn print(table: &str, mut json: Value, is_optimised: bool) {
+    eprintln!("{table}");
+    if !is_optimised {
+        terminal::note(
+            "this build is not fully optimised, so these figures are worse than those of a release. \
+             Measure with a package, or with `cargo build --release`",
+        );
+    }
+    json[OPTIMISED] = is_optimised.into();
+    println!("{json}");
 }

@@ -15,8 +15,10 @@ use simulation::sweep::{Sweep, saved, sweep};
 use simulation::trace::{Claim, Fact};
 use simulation::world::World;
 
-/// Default number of seeds. With the saved scenarios, they reach every case.
-const SEEDS: u64 = 400;
+/// Default number of seeds.
+const SEEDS: u64 = 200;
+/// With the saved scenarios, these seeds reach every case.
+const COVERING_SEEDS: u64 = 400;
 /// A saved scenario may need this many seeds to reach its case again, because any change of a core
 /// changes the details of a run.
 const RESEEDS: u64 = 60;
@@ -31,21 +33,29 @@ fn assert_none_failed(swept: &Sweep) {
     }
 }
 
-#[test]
-fn no_seed_breaks_a_promise() {
-    let seeds =
-        std::env::var("SEEDS").map_or(SEEDS, |seeds| seeds.parse().expect("SEEDS is a number"));
+#[track_caller]
+fn keep_the_promises(seeds: u64) -> Sweep {
     let scenarios = (0..seeds).map(|seed| Scenario::draw(seed, &Constraints::default()));
     let swept = sweep(scenarios, |_, judgement| !judgement.broken.is_empty());
     println!("{} seeds, {:.1} per second", swept.runs, swept.rate());
     assert_none_failed(&swept);
-    if seeds >= SEEDS {
-        let missing = swept.missing().unwrap();
-        assert!(
-            missing.is_empty(),
-            "neither a seed nor a saved scenario has {missing:?}"
-        );
-    }
+    swept
+}
+
+#[test]
+fn no_seed_breaks_a_promise() {
+    let seeds =
+        std::env::var("SEEDS").map_or(SEEDS, |seeds| seeds.parse().expect("SEEDS is a number"));
+    keep_the_promises(seeds);
+}
+
+#[test]
+fn further_seeds_break_no_promise_and_all_together_reach_every_case() {
+    let missing = keep_the_promises(COVERING_SEEDS).missing().unwrap();
+    assert!(
+        missing.is_empty(),
+        "neither a seed nor a saved scenario has {missing:?}"
+    );
 }
 
 #[test]

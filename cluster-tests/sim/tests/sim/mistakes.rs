@@ -13,7 +13,7 @@ use simulation::trace::Process;
 /// Number of seeds within which each planted mistake must be found.
 const SEEDS: u64 = 200;
 /// Lines with a mistake and a seed that reveals it. That seed is tried first, to save time. If a change
-/// makes it useless, the search starts at 0 and prints the new line.
+/// makes it useless, the search starts at 0. `make revealing` saves the seeds that are printed.
 const REVEALING: &str = include_str!("revealing.txt");
 /// What a publication that is lost on a shared link can break.
 const LOST: [&str; 4] = [

@@ -95,13 +95,10 @@ async fn commands_find_a_user_and_explain_its_messages() -> Result<()> {
     console
         .prints("inspect lagging", &["no lagging client"])
         .await?;
-    for _ in 0..200 {
+    for _ in 0..20 {
         publish(&server, "news", "e", &"x".repeat(100_000)).await?;
-        // The kernel can enlarge the socket's buffer between the two questions, which empties the queue.
-        if !rows(&console.json("inspect lagging").await?["connections"]).is_empty()
-            && console.text("inspect lagging").await?.contains(&*id)
-        {
-            return Ok(());
+        if !rows(&console.json("inspect lagging").await?["connections"]).is_empty() {
+            return console.prints("inspect lagging", &[&id]).await;
         }
     }
     bail!("a client that does not read was never listed")

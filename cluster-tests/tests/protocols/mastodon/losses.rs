@@ -11,7 +11,7 @@ use cluster_tests::{PATIENCE, lasts, pace};
 use futures_util::StreamExt;
 use redis::AsyncCommands;
 use redis::aio::MultiplexedConnection;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use serde_json::{Value, json};
 use sqlx::{Connection, PgConnection};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -187,18 +187,11 @@ async fn statuses_beyond_the_bounds_are_a_gap(instance: &Instance, server: &Dev)
 async fn a_kill_while_redis_is_frozen(instance: &Instance, server: &Dev) -> Result<()> {
     let (client, mut rails) = (follow(server, 20, "user").await?, rails(instance).await?);
     listened(&instance.redis, "20").await;
-    let info = instance.redis.ask(&["INFO", "server"])?;
-    let pid = info
-        .lines()
-        .find_map(|line| line.strip_prefix("process_id:")?.trim().parse().ok());
-    let pid = pid
-        .and_then(Pid::from_raw)
-        .context("the process of Redis")?;
-    kill_process(pid, Signal::STOP)?;
+    instance.redis.send(Signal::STOP)?;
     lasts(Duration::from_millis(6_500)).await;
     let thaw = async {
         lasts(Duration::from_millis(500)).await;
-        anyhow::Ok(kill_process(pid, Signal::CONT)?)
+        instance.redis.send(Signal::CONT)
     };
     tokio::try_join!(revoke(instance, &mut rails, 20..21), thaw)?;
     ends(client).await

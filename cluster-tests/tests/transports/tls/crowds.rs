@@ -4,6 +4,7 @@ use std::cell::Cell;
 
 use cluster_tests::client::Pusher;
 use cluster_tests::cluster::Cluster;
+use cluster_tests::memory::without_caches;
 use cluster_tests::process::command;
 use futures_util::{TryStreamExt, stream};
 use rustls::version::TLS13;
@@ -44,9 +45,7 @@ async fn an_idle_client_takes_at_most_9_kib_more_than_without_tls() -> Result<()
     let start = async |arguments: &[String]| {
         let mut command = command(["dev", "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0"]);
         command.args(["--workers", "2"]).args(arguments);
-        // The free memory that the allocator keeps varies by 1 KiB for each of these few clients.
-        command.env("_RJEM_MALLOC_CONF", "dirty_decay_ms:0,tcache:false");
-        Dev::start_command(command).await
+        Dev::start_command(without_caches(command)).await
     };
     let encrypted = start(&certificate.arguments()?).await?;
     let plain = start(&[]).await?;

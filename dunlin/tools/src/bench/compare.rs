@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 use dunlin_config::exit::{Exit, Failure};
 use serde_json::Value;
 
+use crate::terminal;
+
 /// For each scenario, the values of each figure in all runs.
 type Runs = BTreeMap<String, BTreeMap<String, Vec<f64>>>;
 
@@ -27,7 +29,14 @@ fn read(path: &Path) -> Result<Runs, Failure> {
     let shown = path.display();
     let text = dunlin_config::file::read_text(path)
         .map_err(|error| Exit::Io.because(format!("could not read {shown}: {error}")))?;
-    parse(&text).map_err(|problem| Exit::Data.because(format!("{shown}: {problem}")))
+    let runs = parse(&text).map_err(|problem| Exit::Data.because(format!("{shown}: {problem}")))?;
+    let mut values = serde_json::Deserializer::from_str(&text).into_iter::<Value>();
+    if values.any(|run| run.is_ok_and(|run| run[super::OPTIMISED] == false)) {
+        terminal::note(format!(
+            "{shown} has runs of a build that is not fully optimised"
+        ));
+    }
+    Ok(runs)
 }
 
 /// Reads a sequence of JSON values, usually one run per line.

@@ -74,7 +74,7 @@ pub(crate) struct Options {
     app: AppOption,
 }
 
-pub(crate) fn run(options: &Options) -> Result<(), Failure> {
+pub(super) fn run(options: &Options) -> Result<Report, Failure> {
     if options.batch > options.channels {
         return Err(Exit::Usage.because("--batch must not be greater than --channels"));
     }
@@ -95,10 +95,7 @@ pub(crate) fn run(options: &Options) -> Result<(), Failure> {
         }
     };
     let runtime = crate::cli::runtime()?;
-    let report = LocalSet::new().block_on(&runtime, measuring)?;
-    eprint!("{}", report.table());
-    println!("{}", report.json());
-    Ok(())
+    LocalSet::new().block_on(&runtime, measuring)
 }
 
 async fn over_http(options: &Options, app: &AppArgument) -> anyhow::Result<Report> {

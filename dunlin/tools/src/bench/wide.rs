@@ -30,10 +30,10 @@ use proto::time::{Timestamp, UnixTime};
 use proto_bus::{BusHandle, Subscription};
 use tokio::task::{JoinSet, LocalSet};
 
-use super::Report;
 use super::bus::BusOptions;
 use super::payload::Payload;
 use super::process::{Processes, check_file_limit, now_ns};
+use super::report::Report;
 
 /// How often time passes for a gateway.
 const TICK: Duration = Duration::from_millis(20);

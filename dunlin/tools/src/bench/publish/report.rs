@@ -9,7 +9,7 @@ use crate::bench::process::Cpu;
 
 /// One run of `bench publish`.
 #[derive(Debug)]
-pub(super) struct Report {
+pub(crate) struct Report {
     /// `http` or `bus`.
     pub(super) via: &'static str,
     pub(super) channels: u32,
@@ -31,7 +31,7 @@ impl Report {
         cpu.seconds * 1e6 / self.tally.acks as f64
     }
 
-    pub(super) fn json(&self) -> Value {
+    pub(crate) fn json(&self) -> Value {
         let at = |quantile| self.tally.latencies.value_at_quantile(quantile);
         let cpu = self.cpu_s.iter().map(|cpu| {
             json!({
@@ -62,7 +62,7 @@ impl Report {
         })
     }
 
-    pub(super) fn table(&self) -> String {
+    pub(crate) fn table(&self) -> String {
         let ms = |quantile| {
             let us = self.tally.latencies.value_at_quantile(quantile);
             format!("{:.2} ms", us as f64 / 1e3)
