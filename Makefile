@@ -20,7 +20,7 @@ help:
 	@echo 'make cluster run NATS, three nodes and two gateways on this machine'
 	@echo 'make check   formatting, clippy, unit tests and 50 seeds of the simulation; needs no servers'
 	@echo 'make only TESTS=recovery::   run the tests of processes whose names contain this text'
-	@echo 'make test    unit tests, a short simulation and real clusters; needs only Rust and a C compiler'
+	@echo 'make test    unit tests, a short simulation and real clusters; needs Rust and a C compiler, and fetches nats-server'
 	@echo 'make test-all    make test, then make test-rest; this is what CI runs'
 	@echo 'make test-rest   install tools, then run linters, browsers, SDKs, databases, proxies, the chart and faults'
 	@echo 'make nightly     the slow tests that CI runs only at night'
@@ -92,7 +92,8 @@ test-all:
 	$(MAKE) test-rest
 
 test-rest: installation
-	$(MAKE) lint rest
+	$(MAKE) lint
+	$(MAKE) rest
 
 nightly: installation
 	$(MAKE) nightly-tests
@@ -100,7 +101,7 @@ nightly: installation
 verify:
 	scripts/prerequisites installed
 	$(MAKE) test
-	$(MAKE) programs lint rest nightly-tests
+	$(MAKE) --jobs=1 programs lint rest nightly-tests
 
 # Downloads wait for the network, and the build of the program has long stretches on one core.
 installation:

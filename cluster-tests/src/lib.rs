@@ -69,6 +69,17 @@ pub fn repository() -> PathBuf {
         .to_owned()
 }
 
+/// The program that a variable names. A relative path begins at the repository, where `make` runs.
+fn program_in(variable: &str) -> Option<PathBuf> {
+    let named = PathBuf::from(std::env::var_os(variable).filter(|path| !path.is_empty())?);
+    let is_on_path = named.components().count() == 1;
+    Some(if is_on_path {
+        named
+    } else {
+        repository().join(named)
+    })
+}
+
 /// Waits while a fault lasts, or for the time in which its consequence would appear. To wait for
 /// something that must happen, use [`eventually`].
 pub async fn lasts(time: Duration) {

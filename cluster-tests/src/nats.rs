@@ -35,8 +35,8 @@ pub struct NatsServer {
 /// The nats-server for tests: `NATS_SERVER`, otherwise the one that scripts/prerequisites
 /// has installed, otherwise the one in the `PATH`.
 pub fn binary() -> Result<PathBuf> {
-    if let Some(named) = std::env::var_os("NATS_SERVER") {
-        return Ok(named.into());
+    if let Some(named) = crate::program_in("NATS_SERVER") {
+        return Ok(named);
     }
     let path = std::env::var_os("PATH").unwrap_or_default();
     let folders = std::env::split_paths(&path).chain(["/usr/sbin".into()]);
@@ -50,8 +50,8 @@ pub fn binary() -> Result<PathBuf> {
 /// The oldest supported nats-server, 2.9: `NATS_SERVER_FLOOR`, otherwise the one that
 /// scripts/prerequisites has installed. Without it, reports that the test is skipped.
 pub fn floor() -> Option<PathBuf> {
-    if let Some(named) = std::env::var_os("NATS_SERVER_FLOOR") {
-        return Some(named.into());
+    if let Some(named) = crate::program_in("NATS_SERVER_FLOOR") {
+        return Some(named);
     }
     let floor = Some(repository().join("target/tools/floor/nats-server"))
         .filter(|file| version(file).is_ok_and(|version| version.contains("v2.9.")));

@@ -22,8 +22,8 @@ use crate::{PATIENCE, records, repository, signals, skipped};
 /// Path of the program: `TESTED_BINARY`, or else the debug build for clusters under load.
 pub fn binary() -> &'static Path {
     static BINARY: LazyLock<PathBuf> = LazyLock::new(|| {
-        if let Some(path) = std::env::var_os("TESTED_BINARY") {
-            return path.into();
+        if let Some(path) = crate::program_in("TESTED_BINARY") {
+            return path;
         }
         let cargo = option_env!("CARGO").unwrap_or("cargo");
         let mut build = std::process::Command::new(cargo);
@@ -74,8 +74,7 @@ pub fn is_skipped_in_release() -> bool {
 
 /// Path of an earlier version, if `OLDER_BINARY` is set.
 pub fn older_binary() -> Option<PathBuf> {
-    let path = std::env::var_os("OLDER_BINARY");
-    path.filter(|path| !path.is_empty()).map(PathBuf::from)
+    crate::program_in("OLDER_BINARY")
 }
 
 /// The program of the earlier version. Without one, the test is reported as skipped.

@@ -83,12 +83,16 @@ fn greet(clients: SocketAddr, admin: SocketAddr, config: &Dev) {
     } else {
         String::new()
     };
+    let secret = match custom {
+        true => "\nReplace SECRET with the secret of the app.\n",
+        false => "",
+    };
     let dunlin = crate::invocation::of_this_program();
     let tools = if tools_reach_it {
         format!(
             ", or in two other terminals:\n\n  \
              {dunlin} sub logs{url}{app_flag}\n  \
-             {dunlin} pub logs hello{url}{app_flag}\n"
+             {dunlin} pub logs hello{url}{app_flag}\n{secret}"
         )
     } else {
         ".\n".to_owned()

@@ -8,7 +8,9 @@ pub(crate) fn of_this_program() -> String {
         return "dunlin".into();
     };
     let path = env::var_os("PATH").unwrap_or_default();
-    let found = env::split_paths(&path).find_map(|folder| {
+    // A relative entry leads elsewhere in another folder.
+    let mut folders = env::split_paths(&path).filter(|folder| folder.is_absolute());
+    let found = folders.find_map(|folder| {
         let file = folder.join("dunlin").canonicalize().ok()?;
         // A clone has a folder of this name.
         file.is_file().then_some(file)

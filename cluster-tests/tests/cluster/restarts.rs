@@ -45,19 +45,21 @@ fn gap(frame: &Value) -> Result<Value> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_shards_of_a_killed_node_are_taken_over() -> Result<()> {
-    a_node_restarts(true).await
+    a_node_restarts(Cluster::start_with_all_shards().await?, true).await
+}
+
+/// With few shards, which a node that is not optimised takes back in seconds.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn clients_of_a_killed_owner_miss_nothing() -> Result<()> {
+    a_node_restarts(Cluster::start().await?, true).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_shards_of_a_stopped_node_are_taken_over() -> Result<()> {
-    a_node_restarts(false).await
+    a_node_restarts(Cluster::start().await?, false).await
 }
 
-async fn a_node_restarts(killed: bool) -> Result<()> {
-    let mut cluster = match killed {
-        true => Cluster::start_with_all_shards().await?,
-        false => Cluster::start().await?,
-    };
+async fn a_node_restarts(mut cluster: Cluster, killed: bool) -> Result<()> {
     cluster.protected().await;
     let [followed, wished] = &cluster.channels_of("n2", 2).await?[..] else {
         unreachable!("two channels were requested");

@@ -21,7 +21,8 @@ async fn offered(program: &Path, path: &Path) -> Result<(Vec<String>, Tool)> {
         program,
         ["dev", "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0"],
     );
-    dev.env("PATH", path);
+    dev.env("PATH", path)
+        .current_dir(program.parent().context("a folder")?);
     let (mut server, mut commands) = (Tool::start_command(dev)?, Vec::new());
     while commands.len() < 2 {
         let line = server.line().await?;
@@ -39,8 +40,8 @@ async fn the_commands_of_the_greeting_work_as_printed() -> Result<()> {
     let program = own.join("dunlin");
     std::fs::copy(binary(), &program)?;
     std::os::unix::fs::symlink("/bin/false", other.join("dunlin"))?;
-    // The PATH has no such program, another one of this name, or this one.
-    for path in [&folder.path(""), &other, &own] {
+    // The PATH has no such program, another one of this name, this one, or this one only in its folder.
+    for path in [&folder.path(""), &other, &own, &".".into()] {
         let (commands, _server) = offered(&program, path).await?;
         assert_eq!(
             commands[0].starts_with("dunlin "),

@@ -85,6 +85,9 @@ async fn make_test_needs_a_supported_nats_server_before_it_compiles() -> Result<
         "{error}"
     );
 
+    let error = machine.refuses("NATS_SERVER=nats-server make test").await?;
+    assert!(error.contains("is no nats-server 2.9 or newer"), "{error}");
+
     // A source that fails is followed by the next one.
     machine.has("conda", "exit 1")?;
     machine.has("go", "ln -s \"$NATS\" \"$GOBIN/nats-server\"")?;
