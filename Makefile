@@ -248,6 +248,7 @@ kubernetes:
 
 # Pictures of all screens stay in target/screenshots.
 screenshots: measured
-	$(with-measured) SCREENSHOTS='$(CURDIR)/target/screenshots' cargo test $(workspace) --profile dev --test all -- alone::dashboard:: --nocapture
+	$(with-measured) TEST_RECORDS='$(target)/test-records/screenshots' SCREENSHOTS='$(CURDIR)/target/screenshots' \
+	  cargo test $(workspace) --profile dev --test all -- alone::dashboard:: --nocapture
 	cp target/screenshots/failover.png docs/images/dashboard-overview.png
 	cp target/screenshots/channels-app-id-match-ticker-dark-1440.png docs/images/dashboard-channel.png

@@ -27,7 +27,18 @@ async fn any_process_reports_the_lag_and_leases_of_a_shard() -> Result<()> {
     let number = shard_of(&cluster, "n1", "n2").await?;
     let map = Cluster::inspect(&cluster.node("n3").admin, "shards").await?;
     for admin in cluster.admins().values() {
-        let report = shard(admin, number).await?;
+        // A lease lapses for a moment on busy cores, and a probe can be on its way to the standby.
+        let report = eventually(
+            "the shard is at rest, and its leases are valid",
+            async || {
+                let report = shard(admin, number).await.ok()?;
+                let standby = &report["standbys"][0];
+                let leases = [&report["node_lease_ms"], &standby["lease_ms"]];
+                let are_valid = leases.iter().all(|lease| lease.as_u64() > Some(0));
+                (are_valid && standby["lag_records"] == 0).then_some(report)
+            },
+        )
+        .await;
         assert_eq!(report["owner"]["id"], "n1", "{report}");
         assert_eq!(report["fence"], map["shards"][number]["fence"]);
         assert_eq!(
@@ -35,7 +46,7 @@ async fn any_process_reports_the_lag_and_leases_of_a_shard() -> Result<()> {
             (&"serves".into(), &Value::Null)
         );
         let lease = report["node_lease_ms"].as_u64().context("a lease")?;
-        assert!(lease > 0 && lease <= 3_000, "{report}");
+        assert!(lease <= 3_000, "{report}");
         let [standby] = &report["standbys"].as_array().context("a list")?[..] else {
             panic!("one standby: {report}")
         };
@@ -43,9 +54,8 @@ async fn any_process_reports_the_lag_and_leases_of_a_shard() -> Result<()> {
             (&standby["node"]["id"], &standby["state"]),
             (&"n2".into(), &"in_sync".into())
         );
-        assert_eq!(standby["lag_records"], 0, "nothing happens: {report}");
         let lease = standby["lease_ms"].as_u64().context("a lease")?;
-        assert!(lease > 0 && lease <= 300, "{report}");
+        assert!(lease <= 300, "{report}");
     }
     let number = number.to_string();
     let at = &cluster.gateway("g1").admin;
