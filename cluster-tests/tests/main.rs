@@ -123,6 +123,7 @@ mod repository {
 
 /// Data directories and their formats.
 mod storage {
+    mod bans;
     mod expired_history;
     mod lost_ends;
     mod one_server;

@@ -13,6 +13,7 @@ use dunlin_config::exit::{Exit, Failure};
 use dunlin_config::flags::Flags;
 use dunlin_config::reload::Source;
 use dunlin_config::tokens::Tokens;
+use gateway::core::edge::ClusterChange;
 use proto::id::{GatewayRef, Incarnation};
 use proto::time::UnixTime;
 use proto_bus::BusHandle;
@@ -27,12 +28,12 @@ use crate::roles::gateway::{Options, failed, place, start};
 pub(crate) fn run(flags: &Flags<Gateway>, variables: &Variables) -> Result<(), Failure> {
     let (config, source) = Source::open(flags)?;
     let threads = dunlin_config::threads_beside_workers(config.clients.workers);
-    let starts_again = Cell::new(false);
+    let starts_again = Cell::new(None);
     let ended = process::run(&config.server.clone(), threads, variables, |tokens| {
         serve(config, source, tokens, &starts_again)
     });
-    if starts_again.get() {
-        process::start_again();
+    if let Some(change) = starts_again.get() {
+        process::start_again(&change.to_string());
     }
     ended
 }
@@ -41,7 +42,7 @@ async fn serve(
     config: Gateway,
     source: Source<Gateway>,
     tokens: Option<Arc<Tokens>>,
-    starts_again: &Cell<bool>,
+    starts_again: &Cell<Option<ClusterChange>>,
 ) -> Result<(), Failure> {
     let mut signals = Signals::listen()?;
     process::warn_about_file_limit(&config.clients);
@@ -118,9 +119,9 @@ async fn serve(
         // The admin address works until the last client has left.
         let _ = stop_admin.send(true);
         let _ = admin.await;
-        if let Err(error @ gateway::Error::ClusterReplaced(_)) = &gateway {
+        if let Err(error @ gateway::Error::ClusterReplaced(change)) = &gateway {
             tracing::warn!("{error}; its clients are disconnected");
-            starts_again.set(!on_request);
+            starts_again.set((!on_request).then_some(*change));
         }
         gateway.map_err(failed)
     };

@@ -12,7 +12,7 @@ use dunlin_config::open_files;
 use dunlin_config::tokens::{TokenFile, Tokens};
 use dunlin_config::values::LogFormat;
 use futures_util::FutureExt;
-use proto_bus::conditions::of_gateways::FEW_OPEN_FILES;
+use proto_bus::conditions::of_gateways::{FEW_OPEN_FILES, NODES_REPLACED};
 use proto_bus::conditions::of_processes::{
     MEMORY_LIMIT_LOWERED, MEMORY_NEAR_LIMIT, OUTPUT_STALLED,
 };
@@ -27,6 +27,11 @@ pub(crate) const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How often files, memory and the log are checked.
 const REVIEW_EVERY: Duration = Duration::from_secs(5);
+
+/// The variable in which a gateway tells its next run why it has started again.
+const STARTED_AGAIN: &str = "STARTED_AGAIN_BY_DUNLIN";
+/// For how long status reports that.
+const REPLACEMENT_SHOWN_FOR: Duration = Duration::from_secs(3_600);
 
 /// Runs a server until it stops. `threads` is the size of the main runtime; the server
 /// can start more threads.
@@ -62,6 +67,9 @@ where
     }
     for warning in dunlin_config::outgoing::install_trust(Some(config)) {
         tracing::warn!("{warning}");
+    }
+    if let Ok(cause) = std::env::var(STARTED_AGAIN) {
+        conditions::raise_for(REPLACEMENT_SHOWN_FOR, NODES_REPLACED, "", cause);
     }
     open_files::raise_limit();
     crate::private_files::set_umask();
@@ -101,14 +109,15 @@ where
 }
 
 /// Replaces this process by a new run of its command, so that it needs no supervisor. Returns if the
-/// program cannot be started any more.
-pub(crate) fn start_again() {
+/// program cannot be started any more. The next run reports the cause.
+pub(crate) fn start_again(cause: &str) {
     drop(crate::output::LastLines);
     let mut arguments = std::env::args_os();
     if let (Ok(program), Some(name)) = (std::env::current_exe(), arguments.next()) {
         let error = std::process::Command::new(program)
             .arg0(name)
             .args(arguments)
+            .env(STARTED_AGAIN, cause)
             .exec();
         tracing::error!(%error, "could not start again");
     }

@@ -23,12 +23,6 @@ pub(crate) fn run(flags: &Flags<Single>, variables: &Variables) -> Result<(), Fa
             (_, true) => "durable channels survive a crash, the others a clean stop",
             _ => "channels survive a clean stop; with --durable also a crash",
         };
-        let mut apps = config.clients.apps.iter();
-        if !namespaces.has_durable() && apps.any(|app| app.app().revocable_for.is_some()) {
-            tracing::warn!(
-                "a crash ends all revocations and blocks; with --durable, they survive it"
-            );
-        }
         let combined = CombinedServer {
             name: node::Single::NAME,
             role: Role::Server,

@@ -73,7 +73,11 @@ impl Histories {
         from: ReadFrom,
         limit: u16,
     ) -> Result<Arc<HistoryPage>, ErrorCode> {
-        self.page(authorization.key(), from, limit).await
+        let (key, book) = (authorization.key(), Arc::clone(&self.book.borrow()));
+        let page = self.page(key, from, limit).await?;
+        // The right was decided under the earlier rules. A repetition decides it again.
+        let is_hidden = self.book.borrow().hides_more_than(&book, key);
+        (!is_hidden).then_some(page).ok_or(ErrorCode::Unavailable)
     }
 
     /// Reads a page of what a subscriber has missed. The caller has reserved its room.

@@ -26,7 +26,7 @@ use crate::core::cluster::lease::{Grant, NODE_LEASE};
 use crate::core::cluster::neighbours;
 use crate::core::cluster::placement::Targets;
 use crate::core::cluster::placement::exchange::Work;
-use crate::core::cluster::{Cluster, RaftId, ReplicaSet};
+use crate::core::cluster::{Cluster, Command, RaftId};
 use crate::core::webhooks::endpoints::Endpoints;
 use crate::membership::host::Host;
 use crate::peers::streams::Stream;
@@ -113,6 +113,11 @@ impl MapSnapshot {
         }
     }
 
+    /// Whether all nodes write a log, even without durable channels.
+    pub(crate) fn needs_log(&self) -> bool {
+        !self.endpoints.is_empty() || self.cluster.has_revocations
+    }
+
     /// The shard map. It has no rows until the cluster has assigned shards.
     pub fn map(&self) -> &Arc<ShardMap> {
         &self.agreed.map
@@ -134,12 +139,16 @@ impl MapWatch {
             .ok()?
     }
 
-    /// Proposes which standbys are in sync.
-    pub(crate) async fn propose(&self, sets: Vec<ReplicaSet>) {
+    /// Proposes what the owner of a shard needs, such as the standbys that are in sync.
+    pub(crate) async fn propose(&self, command: Command) {
         let Some(consensus) = self.host.consensus() else {
             return;
         };
-        let Some(command) = self.host.admit(&consensus, sets) else {
+        let admitted = match command {
+            Command::Replicas(sets) => self.host.admit(&consensus, sets),
+            other => Some(other),
+        };
+        let Some(command) = admitted else {
             return;
         };
         let another_leads = consensus.leader_changed();
@@ -154,7 +163,7 @@ impl MapWatch {
             () = another_leads => "another node has become the leader".into(),
         };
         // Owners repeat proposals until the snapshot contains them.
-        tracing::debug!(%why, "a proposal of standbys was not decided");
+        tracing::debug!(%why, "a proposal of an owner was not decided");
     }
 
     /// Reports to the leader which gateways are silent. The report is repeated while they

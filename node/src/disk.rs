@@ -15,14 +15,12 @@ use std::path::Path;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use proto::id::Incarnation;
-use proto::namespace::Namespaces;
 use tokio::sync::{oneshot, watch};
 
 use crate::core::disk::Entry;
 use crate::core::disk::confirmations::LastSync;
 use crate::metrics::DiskMetrics;
-use crate::{Error, MapSnapshot};
+use crate::{Config, Error, MapSnapshot};
 use progress::Progress;
 pub(crate) use segments::Segments;
 use writer::Writer;
@@ -54,14 +52,16 @@ pub(crate) struct Log {
     pub(crate) is_full: watch::Receiver<bool>,
     /// Whether any channel is durable.
     pub(crate) is_awaited: bool,
+    /// Whether the node has found standings in the log at its start.
+    had_standings: bool,
 }
 
 impl Log {
     /// Starts the writer. It ends with the last clone of the result.
     pub(crate) fn start(
         segments: Segments,
-        incarnation: Incarnation,
-        namespaces: &Namespaces,
+        had_standings: bool,
+        config: &Config,
         snapshot: watch::Receiver<Arc<MapSnapshot>>,
         metrics: Arc<DiskMetrics>,
     ) -> std::io::Result<Self> {
@@ -72,6 +72,7 @@ impl Log {
         let (writes, queue) = mpsc::channel();
         let (is_full, watched) = watch::channel(false);
         let (fail, failure) = watch::channel(None);
+        let (incarnation, namespaces) = (config.node.incarnation, &config.namespaces);
         let (rules, is_awaited) = (namespaces.durable_digest(), namespaces.has_durable());
         let progress = Arc::new(Progress::default());
         let folder = segments.folder().into();
@@ -99,7 +100,18 @@ impl Log {
             failure,
             is_full: watched,
             is_awaited,
+            had_standings,
         })
+    }
+
+    /// Whether all shards are written. Otherwise a task begins to write with its first revocation.
+    pub(crate) fn is_needed(&self, snapshot: &MapSnapshot) -> bool {
+        self.is_awaited || self.had_standings || snapshot.needs_log()
+    }
+
+    /// Whether no entry is missing that was left out.
+    pub(crate) fn is_whole(&self) -> bool {
+        self.progress.is_whole()
     }
 
     /// Appends entries, and calls `synced` when they and all earlier ones are on disk. If nothing
@@ -108,8 +120,8 @@ impl Log {
         if self.is_awaited || !self.progress.is_queue_full() {
             return self.send(entries, Box::new(|_| synced()));
         }
+        self.progress.leave_out();
         synced();
-        self.progress.set_holes(true);
     }
 
     /// The longer of the last completed sync and the age of the one in progress.

@@ -1,4 +1,4 @@
-//! The bytes of formats 2 and 3: every kind of message and stored value, with its optional fields set.
+//! The bytes of formats 2 to 4: every kind of message and stored value, with its optional fields set.
 //!
 //! Each file in the folder `golden` has the values of one type. A line of JSON names the fields of
 //! a value, and the next line has its bytes. The values are arbitrary; they differ so that a change

@@ -301,6 +301,9 @@ async fn start_tasks(
     let has_lost_end = saved.has_lost_end();
     let log = start_log(&config, &view, &mut saved, &metrics).map_err(Error::Log)?;
     if let Some(log) = log.as_ref().filter(|_| has_lost_end) {
+        if saved.has_standings || view.snapshot.borrow().cluster.has_revocations {
+            worker::report_lost_standings("the log has lost its end");
+        }
         let format = view.snapshot.borrow().agreed.format;
         saved
             .replace_epochs(log, format)
@@ -471,8 +474,8 @@ fn start_log(
     let Some(mut segments) = saved.log.take() else {
         return Ok(None);
     };
-    let has_jobs = !view.snapshot.borrow().endpoints.is_empty();
-    let is_continued = has_jobs && !saved.has_other_rules;
+    let is_needed = view.snapshot.borrow().needs_log();
+    let is_continued = is_needed && !saved.has_other_rules || saved.has_standings;
     if !config.namespaces.has_durable() && !is_continued {
         saved
             .recovered
@@ -484,8 +487,8 @@ fn start_log(
     }
     Log::start(
         segments,
-        config.node.incarnation,
-        &config.namespaces,
+        saved.has_standings,
+        config,
         view.snapshot.clone(),
         Arc::clone(&metrics.disk),
     )

@@ -30,7 +30,7 @@ use ways::Event;
 pub(crate) use assignment::ShardAssignment;
 
 use crate::agreement::{MapSnapshot, MapWatch};
-use crate::core::cluster::ReplicaSet;
+use crate::core::cluster::Command;
 use crate::core::cluster::lease::{PAIR_BEAT_IDLE, RENEW_PACE};
 use crate::core::disk::Entry;
 use crate::core::serving::checkpoint::ShardCheckpoint;
@@ -126,7 +126,7 @@ impl Replicator {
         let log_use = match &log {
             None => LogUse::None,
             Some(log) if log.is_awaited => LogUse::Durable,
-            Some(_) => LogUse::Webhooks,
+            Some(_) => LogUse::OnDemand,
         };
         let (now, agreed) = (Timestamp::now(), Arc::clone(&known.agreed));
         let mut core = replicator::Replicator::new(now, me.clone(), namespaces, agreed, log_use);
@@ -194,7 +194,8 @@ impl Replicator {
                 }
                 Ok(()) = synced.changed() => {
                     let number = *synced.borrow_and_update();
-                    self.handle(Timestamp::now(), Input::Synced(number));
+                    let is_written = self.log.as_ref().is_some_and(Log::is_whole);
+                    self.handle(Timestamp::now(), Input::Synced { number, is_written });
                 }
                 // Only continues writes that a stream had no room for.
                 () = poll_fn(|task| {
@@ -242,7 +243,7 @@ impl Replicator {
             cluster: &known.cluster,
             agreed: &known.agreed,
             applied: known.applied,
-            has_webhooks: !known.endpoints.is_empty(),
+            needs_log: (self.log.as_ref()).is_some_and(|log| log.is_needed(&known)),
         };
         self.handle(Timestamp::now(), input);
     }
@@ -407,7 +408,7 @@ impl Replicator {
                     self.begin(succession);
                 }
                 Effect::Write(entries, number) => self.write(entries, number),
-                Effect::Propose(sets) => self.propose(sets),
+                Effect::Propose(command) => self.propose(command),
                 Effect::Assign(leases) => {
                     let snapshot = Arc::clone(&self.known);
                     self.assignment
@@ -446,8 +447,9 @@ impl Replicator {
             return log.write(entries, || {});
         };
         let synced = self.synced.clone();
+        // An entry that is left out overtakes those in the queue.
         log.write(entries, move || {
-            synced.send_modify(|synced| *synced = number)
+            synced.send_modify(|synced| *synced = number.max(*synced))
         });
     }
 
@@ -457,10 +459,10 @@ impl Replicator {
         let _ = worker.send(input);
     }
 
-    fn propose(&self, sets: Vec<ReplicaSet>) {
+    fn propose(&self, command: Command) {
         let (agreement, events) = (self.agreement.clone(), self.events.clone());
         tokio::spawn(async move {
-            agreement.propose(sets).await;
+            agreement.propose(command).await;
             // The replicator has ended if the node stops.
             let _ = events.send(Event::Proposed).await;
         });

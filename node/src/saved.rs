@@ -34,6 +34,8 @@ pub struct SavedShards {
     pub(crate) log: Option<Segments>,
     /// Whether the log was written while other channels were durable.
     pub(crate) has_other_rules: bool,
+    /// Whether the log has revoked or blocked users.
+    pub(crate) has_standings: bool,
 }
 
 impl SavedShards {
@@ -48,6 +50,7 @@ impl SavedShards {
         Ok(Self {
             checkpoint: read_checkpoint(data, store, by),
             has_other_rules: recovered.iter().any(|recovered| !recovered.is_on_disk),
+            has_standings: recovered.iter().any(|it| it.shard.has_standings()),
             recovered,
             log: Some(log),
         })
@@ -86,7 +89,7 @@ impl SavedShards {
         let now = Timestamp::now();
         for recovered in &mut self.recovered {
             recovered.lose_end(now, format, random::number());
-            if recovered.is_on_disk || log.is_awaited {
+            if recovered.is_on_disk || log.is_awaited || self.has_standings {
                 log.write(vec![recovered.rewrite(now)], || {});
             }
         }

@@ -91,6 +91,12 @@ pub(crate) fn news() -> (mpsc::UnboundedSender<Input>, mpsc::UnboundedReceiver<I
     mpsc::unbounded_channel()
 }
 
+/// Shows for an hour that revocations may be lost.
+pub(crate) fn report_lost_standings(cause: &str) {
+    let hour = Duration::from_secs(3_600);
+    conditions::raise_for(hour, of_nodes::STANDINGS_AT_RISK, "", cause);
+}
+
 /// The receivers of a worker.
 pub(crate) struct Inboxes {
     pub(crate) mail: mpsc::Receiver<Mail>,
@@ -186,6 +192,7 @@ impl Worker {
         disk: Option<(Log, mpsc::UnboundedSender<Input>)>,
         saved: impl Iterator<Item = Input>,
     ) {
+        self.shards.set_disk(disk.is_some());
         self.disk = disk;
         let agreed = Input::Agreed(Arc::clone(&self.known.snapshot.agreed));
         self.handle(self.endpoints().chain(saved).chain([agreed]));
@@ -331,7 +338,7 @@ impl Worker {
         let log = self
             .disk
             .as_ref()
-            .filter(|(log, _)| log.is_awaited || !endpoints.is_empty());
+            .filter(|(log, _)| log.is_needed(&self.known.snapshot));
         log.map(|_| Input::UseDisk)
             .into_iter()
             .chain([Input::Endpoints(endpoints)])
@@ -516,6 +523,9 @@ impl Worker {
         let extended = self.known.extend(&self.assignments).map(Input::Leases);
         for input in extended.into_iter().chain(inputs) {
             let input = match input {
+                Input::Synced(receipts) if self.disk.iter().any(|(log, _)| !log.is_whole()) => {
+                    Input::LeftOut(receipts)
+                }
                 Input::Leases(leases) => Input::Leases(self.clock.lease(leases)),
                 other => other,
             };
@@ -565,6 +575,7 @@ impl Worker {
                 self.by_shard.insert(shard, self.metrics.shards.add(shard));
                 self.metrics.shards_owned.inc();
             }
+            ToWorker::StandingsUnknown => report_lost_standings("shards have begun again"),
             ToWorker::Released(shard) => self.send_to_feed(feed::Input::Released(shard)),
             ToWorker::Stopped(shard) => {
                 self.send_to_feed(feed::Input::Stopped(shard));

@@ -98,7 +98,7 @@ error_codes! {
     NoStandby = "no_standby", 503, "Try again after the time in Retry-After. If the error persists, check that a second node is running.";
     /// The standby was lost during the request, and the namespace requires one. The publication is in the channel, but only one process has it.
     Unprotected = "unprotected", 503, "Try again with the same Idempotency-Key; the request succeeds once a second process has the publication. Without a key, a repetition publishes a duplicate.";
-    /// The channel is durable, and the disk of its owner is full or cannot be written. Nothing was published.
+    /// The channel is durable, and the disk of its owner is full or cannot be written. Nothing was published. A revocation is in force, but may not survive a crash.
     DiskFull = "disk_full", 503, "Try again after the time in Retry-After. Make room on the disk of the data directory; no restart is needed.";
     /// The channel's owner cannot be reached. Nothing was published.
     Unavailable = "unavailable", 503, "Try again after the time in Retry-After.";

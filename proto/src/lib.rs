@@ -35,6 +35,7 @@ pub mod namespace;
 pub mod node_state;
 pub mod outcome;
 pub mod pace;
+pub mod parts;
 pub mod payload;
 pub mod position;
 pub mod presence;

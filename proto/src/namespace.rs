@@ -224,6 +224,11 @@ impl Namespaces {
             .any(|rule| rule.standby == Standby::Require)
     }
 
+    /// Whether any channel is kept only by its owner.
+    pub fn has_unreplicated(&self) -> bool {
+        self.rules.iter().any(|rule| rule.standby == Standby::None)
+    }
+
     /// Whether any channel is durable.
     pub fn has_durable(&self) -> bool {
         self.is_durable_by_default || self.rules.iter().any(|rule| rule.is_durable)

@@ -95,6 +95,9 @@ pub fn failure(code: ErrorCode) -> &'static str {
         ErrorCode::RevocationsFull => {
             "the cluster has no room for another revoked or blocked user of this app; nothing was changed"
         }
+        ErrorCode::DiskFull => {
+            "the change is in force, but a crash may undo it, because a disk is full or too slow; repeat the request"
+        }
         _ => "the user may still have access; repeat the request",
     }
 }

@@ -1,11 +1,13 @@
 // The promise of a revocation while nodes die, a gateway is frozen, or a server is killed.
 
 import assert from "node:assert/strict";
+import { rmSync } from "node:fs";
+import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { test } from "../tokens/support.mjs";
 import { CONFIG, NAMES, client, post, publish, revoke, tokenOf } from "./revocable.mjs";
 import { Place, SHOP, patiently } from "./servers.mjs";
-import { http } from "./wire.mjs";
+import { PusherWire, Wire, http } from "./wire.mjs";
 
 const [ROUNDS, KILLS, LANES] = ["SOAK" in process.env ? 1000 : 150, 3, 12];
 const cluster = (t) => new Place(t).cluster({}, { config: CONFIG }, { config: CONFIG });
@@ -63,31 +65,46 @@ test("a frozen gateway delays the answer, and then gives a revoked client nothin
   for (const { name, items } of revoked) assert.deepEqual(items, ["private-room"], name);
 });
 
-test("without a majority, tokens get 503, a revocation says that it has failed, and status says why", async (t) => {
+test("without a majority, tokens get 503, a revocation says that it has failed, status says why, and clients stay", async (t) => {
   const { nodes, gateways: [gateway] } = await cluster(t);
   const token = tokenOf("ann");
-  const waiting = await client(t, "centrifuge-js", gateway, ["private-room"], () => token).subscribed();
+  const waiting = await Promise.all(NAMES.map((name) => client(t, name, gateway, ["private-room"], () => token).subscribed()));
+  const stream = new Wire(gateway.at).stream(`/app/${SHOP.key}/sse?channel=private-room&token=${token}`);
+  const pusher = await PusherWire.open(SHOP, gateway.at);
+  t.after(() => (stream.close(), pusher.close()));
+  assert.ok(await pusher.ask("pusher:subscribe", { channel: "private-room", auth: token }));
+  const pausedAt = Date.now();
   nodes.forEach((node) => node.signal("SIGSTOP"));
   await sleep(3500);
   const [answer, status] = await Promise.all([post(gateway, "/users/bob/revoke", {}), read(gateway, token)]);
   assert.deepEqual([answer.status, status], [503, 503]);
   assert.match(answer.text, /may still have access; repeat/);
   await patiently("the condition", async () => /standings_unknown"[^\n]* 1\n/.test(await (await fetch(`http://${gateway.admin}/metrics`)).text()));
+  await pusher.send("pusher:unsubscribe", { channel: "other" });
+  assert.ok(await pusher.ask("pusher:ping", {}), "a ping overtakes the command that waits");
+  stream.text = "";
+  // Centrifuge pings after 25 s, and expects the pong within 8 s.
+  await sleep(pausedAt + 37_000 - Date.now());
+  assert.match(stream.text, /^(:\nevent: dunlin:ping\n\n)+$/);
   nodes.forEach((node) => node.signal("SIGCONT"));
   await publish(gateway, "private-room", "again");
-  await waiting.has("again");
+  await Promise.all(waiting.map((each) => each.has("again")));
+  for (const { name, items } of waiting) assert.deepEqual([...new Set(items.slice(1))], ["again"], `${name} has subscribed once`);
 });
 
-test("status says so if all nodes have crashed without a disk", async (t) => {
-  const { nodes, gateways: [gateway] } = await cluster(t);
+test("status says so if all nodes have crashed and lost their logs", async (t) => {
+  const place = new Place(t);
+  const { nodes, gateways: [gateway] } = await place.cluster({}, { config: CONFIG });
   await revoke(gateway, "ann", { block_s: 600 });
   await Promise.all(nodes.map((node) => node.stop("SIGKILL")));
+  for (const name of ["n1", "n2", "n3"]) rmSync(join(place.folder, name, "log"), { recursive: true });
   nodes.forEach((node) => node.start());
   await Promise.all(nodes.map((node) => node.ready()));
   await patiently("the loss", async () => /users since its start: 1/.test(await nodes[0].condition("standings_lost")));
+  assert.ok(await nodes[0].condition("standings_may_be_lost"), "the nodes know it without a gateway");
 });
 
-for (const [signal, flags] of [["SIGKILL", ["--durable"]], ["SIGTERM", []]]) {
+for (const [signal, flags] of [["SIGKILL", ["--durable"]], ["SIGKILL", []], ["SIGTERM", []]]) {
   test(`a token stays refused after ${signal} for dunlin server ${flags}`, async (t) => {
     const server = await new Place(t).single("server", { config: CONFIG, flags });
     const tokens = ["ann", "bob", "eve"].map((user) => tokenOf(user));

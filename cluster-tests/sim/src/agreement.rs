@@ -102,6 +102,7 @@ impl Agreement {
             && Arc::ptr_eq(cluster.gone(), before.cluster.gone())
             && Arc::ptr_eq(&map, &before.map)
             && cluster.format() == before.cluster.format()
+            && cluster.has_revocations == before.cluster.has_revocations
         {
             Arc::clone(&before.agreed)
         } else {

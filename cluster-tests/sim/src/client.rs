@@ -97,6 +97,8 @@ pub struct Client {
     pub index: ConnectionIndex,
     /// Its end of the connection.
     pub peer: Peer,
+    /// Whether it belongs to the app for clients with tokens.
+    pub has_token: bool,
     state: State,
     /// Commands that wait until the gateway has accepted the first token.
     backlog: Vec<Command>,
@@ -147,6 +149,7 @@ impl Client {
             connection,
             index,
             peer,
+            has_token: handshake.bearer().is_some(),
             state,
             backlog: Vec::new(),
             has_expiring_tokens: handshake.bearer().is_some_and(|bearer| bearer.expires),

@@ -104,6 +104,7 @@ pub enum Case {
     Apps,
     Disk,
     Machine,
+    KeepLogs,
 
     // The decisions of the leader.
     DecidedPromotion,
@@ -159,6 +160,10 @@ pub enum Case {
     Unpin,
     RequestedMove,
     StopWaitsForVote,
+    /// A gateway has been disconnecting its clients one after the other.
+    GatewayDrained,
+    /// The app of connected clients has begun to count them.
+    AppBeganToCount,
     Compaction,
 
     // Service and status.
@@ -196,7 +201,7 @@ pub enum Case {
     ExcusedMovingShard,
     /// A gap for publications that were cleared.
     ExcusedCleared,
-    /// A client has a gap, because a branch has expired.
+    /// A client has a gap, because a branch has expired that was stored before format 4.
     ExcusedExpiredBranch,
     /// A client has a gap without a message, because a join or leave expired before its gateway had it.
     ExcusedExpiredJoin,
@@ -245,6 +250,7 @@ impl Case {
             Command::Apps(_) => Self::Apps,
             Command::Disk { .. } => Self::Disk,
             Command::Machine { .. } => Self::Machine,
+            Command::KeepLogs => Self::KeepLogs,
         }
     }
 

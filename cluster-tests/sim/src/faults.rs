@@ -140,6 +140,10 @@ pub enum Fault {
     Removal(u8),
     /// An operator changes another app.
     AppChange,
+    /// A gateway disconnects its clients during this time, as it does before it stops.
+    GatewayDrain(u8),
+    /// The app of the clients of a gateway does not count subscribers.
+    CountsOff(u8),
 }
 
 /// A fault with its beginning and end.
@@ -177,12 +181,15 @@ impl Fault {
             | Self::RedisCut(_)
             | Self::Pin(..)
             | Self::Move(..)
+            | Self::CountsOff(_)
             | Self::AppChange => Harm::None,
             Self::BusCut { process, .. }
             | Self::LineLoss(process, _)
             | Self::Crash { process, .. }
             | Self::Pause { process, .. } => Harm::One(process),
-            Self::SharedLost(gateway) => Harm::One(Process::Gateway(gateway)),
+            Self::SharedLost(gateway) | Self::GatewayDrain(gateway) => {
+                Harm::One(Process::Gateway(gateway))
+            }
             Self::PeerCut(node, _)
             | Self::Isolated(node)
             | Self::Far(node, _)
@@ -235,7 +242,9 @@ impl Fault {
             Self::PeerCut(from, to) => (from != to && has(to), "two nodes of the world"),
             Self::Narrow(_, kb_per_s) => (kb_per_s > 0, "a bandwidth"),
             Self::Stall(_, task) => (task < crate::node::TASKS, "a task that nodes have"),
-            Self::LeavesLost(gateway) => (gateway < scenario.gateways, "that gateway"),
+            Self::LeavesLost(gateway) | Self::CountsOff(gateway) => {
+                (gateway < scenario.gateways, "that gateway")
+            }
             Self::SecondLeader(node) | Self::RedisCut(node) => (has(node), "that node"),
             Self::Pin(shard, node) | Self::Move(shard, node) => (
                 shard < scenario.shards && has(node),
@@ -243,7 +252,7 @@ impl Fault {
             ),
             Self::LostEnd(node) | Self::FailingDisk(node) | Self::Compaction(node) => (
                 has(node) && scenario.has_log(),
-                "that node, and a durable namespace or webhooks",
+                "that node, and a durable namespace, webhooks or revocations",
             ),
             Self::Crash {
                 keeps_disk: false, ..

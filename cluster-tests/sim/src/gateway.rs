@@ -38,7 +38,7 @@ use super::features::Feature;
 use super::mistakes::{self, Mistake};
 use super::network::Subject;
 use super::trace::{Answer, Connection, Fact, Order, Trace};
-use super::worker::Worker;
+use super::worker::{Operation, Worker};
 use super::workload::Place;
 pub use queries::Query;
 pub use revoking::RevocableInput;
@@ -271,6 +271,14 @@ impl Gateway {
                 self.handle(now, Input::Tick, out);
                 self.send_queries(now, trace, out);
             }
+        }
+    }
+
+    /// An operator acts. The workers learn it with the next tick.
+    pub fn operate(&mut self, operation: Operation) {
+        if let Stage::Serving(serving) = &mut self.stage {
+            let workers = serving.workers.iter_mut();
+            workers.for_each(|worker| worker.operations.push(operation));
         }
     }
 

@@ -17,7 +17,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use node_core::cluster::agreed::Agreed;
 use node_core::cluster::gossip::{self, Gossip, GossipStates, NodeReport};
-use node_core::cluster::{Cluster, ReplicaSet};
+use node_core::cluster::{Cluster, Command};
 use node_core::disk::recovery::RecoveredShard;
 use node_core::serving::checkpoint::{ShardCheckpoint, latest};
 use node_core::serving::ingress::Ingress;
@@ -159,7 +159,7 @@ pub struct Outgoing {
     /// Echoes for owners.
     pub echoes: Vec<(NodeRef, Bytes)>,
     /// Commands to be committed.
-    pub proposals: Vec<Vec<ReplicaSet>>,
+    pub proposals: Vec<Command>,
     /// The number of shards that have continued from a partial copy.
     pub partial_shards: u32,
 }
@@ -201,15 +201,17 @@ impl Node {
         } else {
             usize::MAX
         };
+        let had_standings = recovered.iter().any(|copy| copy.shard.has_standings());
         let webhooks = features
             .has(Feature::Webhooks)
             .then(|| webhooks::Webhooks::new(seed));
-        let log_use = match (namespaces.has_durable(), &webhooks) {
+        let needs_log = namespaces.has_durable() || webhooks.is_some() || had_standings;
+        let has_log = needs_log || features.has(Feature::Revocation);
+        let log_use = match (namespaces.has_durable(), has_log) {
             (true, _) => LogUse::Durable,
-            (false, Some(_)) => LogUse::Webhooks,
-            (false, None) => LogUse::None,
+            (false, true) => LogUse::OnDemand,
+            (false, false) => LogUse::None,
         };
-        let has_log = log_use != LogUse::None;
         let worker = |index| {
             let part = Part { index, of: WORKERS };
             let mut shards = Shards::new(
@@ -223,7 +225,8 @@ impl Node {
             .with_quota(features.quota());
             let limit = Input::PayloadLimit(features.payload_limit());
             shards.handle(now, limit, &mut Vec::new());
-            if has_log {
+            shards.set_disk(has_log);
+            if needs_log {
                 shards.handle(now, Input::UseDisk, &mut Vec::new());
             }
             if let Some(webhooks) = &webhooks {
@@ -278,7 +281,7 @@ impl Node {
             subscriber: features
                 .has(Feature::Mastodon)
                 .then(|| feed::Subscriber::new(seed, now)),
-            log: has_log.then(|| writing::Log::new(namespaces.has_durable())),
+            log: has_log.then(|| writing::Log::new(namespaces.has_durable(), needs_log)),
             meter: Meter::default(),
             measured_at: None,
             me,
@@ -356,7 +359,7 @@ impl Node {
             cluster,
             agreed: &Arc::clone(&self.told),
             applied: applied as u64,
-            has_webhooks: self.webhooks.is_some(),
+            needs_log: self.log.as_ref().is_some_and(|log| log.is_needed),
         };
         self.tell(now, input, trace, out);
         if self.mistake.is(Mistake::NoWait) {
@@ -740,6 +743,7 @@ impl Node {
             ToWorker::Started(shard) => (shard, true),
             ToWorker::Stopped(shard) => (shard, false),
             ToWorker::Forget(_)
+            | ToWorker::StandingsUnknown
             | ToWorker::Released(_)
             | ToWorker::Write(..)
             | ToWorker::Offer(_)

@@ -97,7 +97,9 @@ impl Scenario {
 
     /// Whether the nodes write a log.
     pub fn has_log(&self) -> bool {
-        self.rules.has(Ack::Disk) || self.features.has(Feature::Webhooks)
+        self.rules.has(Ack::Disk)
+            || self.features.has(Feature::Webhooks)
+            || self.features.has(Feature::Revocation)
     }
 
     /// Whether a fault happens again and again.

@@ -125,6 +125,8 @@ pub struct Trace {
     pub shards: Vec<u16>,
     /// The settings of the channels.
     pub rules: Rules,
+    /// The format with which the cluster was founded.
+    pub first_format: proto::format::Format,
     /// From then on, the models of databases and endpoints answer all requests.
     pub faults_end: Moment,
     /// The rare paths that the run has taken, and the excuses that its checks have needed.

@@ -1,5 +1,6 @@
 //! A worker of a gateway: the real one, with clients in memory.
 
+mod operating;
 mod verifying;
 mod visiting;
 
@@ -35,6 +36,7 @@ use super::gateway::Query;
 use super::mistakes::Mistake;
 use super::trace::{Connection, Fact, Trace};
 use super::{Setup, instance};
+pub use operating::Operation;
 
 /// Inputs that may wait for a worker, as in the shell.
 pub const MAILBOX: usize = 4_096;
@@ -73,6 +75,9 @@ pub struct Worker {
     pub opened: Vec<(Connection, ConnectionId)>,
     /// The orders of clients, until the gateway takes them.
     pub orders: Vec<uplink::Order>,
+    /// What operators have done since it ran.
+    pub operations: Vec<Operation>,
+    is_leaving: bool,
     core: worker::Worker<Socket>,
     app: Arc<App>,
     protected_app: Arc<App>,
@@ -121,6 +126,8 @@ impl Worker {
             observed: Vec::new(),
             opened: Vec::new(),
             orders: Vec::new(),
+            operations: Vec::new(),
+            is_leaving: false,
             clients: Vec::new(),
             visitors: Vec::new(),
             lookups: Vec::new(),
@@ -290,12 +297,13 @@ impl Worker {
 
     /// Whether the worker should look after its clients.
     pub fn is_due(&self, now: Timestamp) -> bool {
-        now.since(self.ticked_at) >= TICK
+        now.since(self.ticked_at) >= TICK || self.is_leaving || !self.operations.is_empty()
     }
 
     /// Takes inputs and delivers some publications. Returns whether more is to be done.
     pub fn run(&mut self, now: Timestamp, slices: usize, trace: &mut Trace) -> bool {
-        if self.is_due(now) {
+        self.operate(now, trace);
+        if now.since(self.ticked_at) >= TICK {
             self.ticked_at = now;
             self.core.tick(now, usize::MAX, &mut self.effects);
         }

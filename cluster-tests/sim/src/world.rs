@@ -448,6 +448,7 @@ impl World {
         };
         world.trace.shards = world.shards.iter().map(|shard| shard.0).collect();
         (world.trace.rules, world.trace.faults_end) = (scenario.rules, scenario.faults_end);
+        world.trace.first_format = scenario.format;
         if let Some(replacement) = scenario.replaces {
             world.inherit_gateways(replacement);
         }

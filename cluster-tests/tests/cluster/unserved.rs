@@ -5,13 +5,14 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use cluster_tests::client::{EventStream, Pusher, post_event, post_event_to, publish};
+use cluster_tests::client::{EventStream, Pusher, post_event, post_event_to, publish, request};
 use cluster_tests::cluster::Cluster;
 use cluster_tests::nats::NatsServer;
 use cluster_tests::proxy::{Direction, TcpProxy};
 use cluster_tests::{SETTLES, eventually_within, lasts};
 use serde_json::json;
 
+use crate::configuration::stored_apps::{ADMITTED, admin, greeted};
 use crate::observation::node_conditions::{status_drops, status_says};
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
@@ -54,6 +55,7 @@ async fn starts_again(cluster: &Cluster, mut client: Pusher, why: &str) -> Resul
         publish(gateway, &channel, "e", "again").await?;
         assert_eq!(client.frame().await?["data"], "again");
     }
+    status_says(&cluster.node("n1").admin, &["revocations, blocks", why]).await;
     Ok(())
 }
 
@@ -157,8 +159,87 @@ async fn status_names_a_node_with_a_slow_way_to_the_bus() -> Result<()> {
 }
 
 #[tokio::test]
+async fn a_batch_that_has_timed_out_publishes_nothing_more() -> Result<()> {
+    let mut cluster = Cluster::empty(&["n1"]).await?;
+    cluster.add_node("n1", &[]).await?;
+    cluster.add_gateway("g1", &[]).await?;
+    cluster.ready().await;
+    let gateway = cluster.gateway("g1");
+    let mut client = Pusher::connect(gateway).await?;
+    client.subscribe("room-2").await?;
+    let command = |n| json!({ "publish": { "channel": format!("room-{n}"), "data": "old" } });
+    let batch = json!({ "commands": Vec::from_iter((0..3).map(command)) }).to_string();
+    let (path, key) = ("/apps/app-id/api/batch", "x-api-key: app-secret\r\n");
+    cluster.nats.pause()?;
+    let answer = request(&gateway.clients, "POST", path, key, &batch).await?;
+    cluster.nats.resume()?;
+    let counts = ["unknown_outcome", "unavailable"].map(|code| answer.body.matches(code).count());
+    assert_eq!(counts, [1, 2], "{answer:?}");
+    let event = json!({ "name": "e", "channel": "room-2", "data": "new" });
+    let succeeds = async || {
+        post_event(gateway, &event)
+            .await
+            .ok()
+            .filter(|it| it.status == 200)
+    };
+    eventually_within(SETTLES, "a publish succeeds", succeeds).await;
+    assert_eq!(client.frame().await?["data"], "new");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_large_stored_app_fits_the_smallest_max_payload() -> Result<()> {
+    let nats = NatsServer::start_with("max_payload: 16384").await?;
+    let mut cluster = Cluster::on(nats, &["n1"]).await?;
+    cluster.add_node("n1", &[]).await?;
+    cluster.add_gateways_of("", &["g1"]).await?;
+    let origins = (0..100).map(|n| format!("https://{}.{n}.example", "a".repeat(60)));
+    let origins = format!("allowed_origins={}", json!(Vec::from_iter(origins)));
+    for id in ["a", "b", "c", "d"] {
+        let add = [
+            "apps",
+            "add",
+            id,
+            &format!("key=key-{id}"),
+            "secret=s",
+            &origins,
+        ];
+        admin(&cluster.node("n1").admin, &add).await?;
+    }
+    // A gateway that starts needs all apps at once.
+    cluster.add_gateways_of("", &["g2"]).await?;
+    for name in ["g1", "g2"] {
+        greeted(cluster.gateway(name), "key-d", ADMITTED).await;
+    }
+    Ok(())
+}
+
+#[tokio::test]
 async fn messages_fit_a_small_max_payload() -> Result<()> {
-    let cluster = Cluster::start_on(NatsServer::start_with("max_payload: 65536").await?).await?;
+    let nats = NatsServer::start_with("max_payload: 65536").await?;
+    let cluster = Cluster::start_on(nats).await?;
+    serves_within_64_kib(&cluster).await?;
+    let large = json!({ "name": "e", "channel": "room", "data": "x".repeat(70_000) });
+    let refused = post_event(cluster.gateway("g1"), &large).await?;
+    assert_eq!((refused.status, refused.code()), (413, "too_large".into()));
+    assert!(refused.body.contains("max_payload"), "{refused:?}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_max_payload_of_an_account_is_noticed() -> Result<()> {
+    let account = "accounts { A { users: [{ user: u, password: p }], limits { max_payload: 65536 } } }\nno_auth_user: u";
+    let cluster = Cluster::start_on(NatsServer::start_with(account).await?).await?;
+    serves_within_64_kib(&cluster).await?;
+    status_says(
+        &cluster.node("n1").admin,
+        &["the account or user has a lower max_payload"],
+    )
+    .await;
+    Ok(())
+}
+
+async fn serves_within_64_kib(cluster: &Cluster) -> Result<()> {
     let (from, to) = (cluster.gateway("g1"), cluster.gateway("g2"));
     let mut stream = EventStream::open(to, "channel=room", "").await?;
     let cursor = stream.block().await?.trim().replace("id: ", "");
@@ -181,11 +262,6 @@ async fn messages_fit_a_small_max_payload() -> Result<()> {
     let channels = Vec::from_iter((0..100).map(|number| format!("room-{number}")));
     let wide = json!({ "name": "e", "channels": channels, "data": data(0) });
     assert_eq!(post_event_to(&from.clients, &wide).await?.status, 200);
-
-    let large = json!({ "name": "e", "channel": "room", "data": "x".repeat(70_000) });
-    let refused = post_event(from, &large).await?;
-    assert_eq!((refused.status, refused.code()), (413, "too_large".into()));
-    assert!(refused.body.contains("max_payload"), "{refused:?}");
     cluster.ready().await;
     Ok(())
 }

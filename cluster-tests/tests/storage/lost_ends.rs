@@ -1,4 +1,4 @@
-//! A durable server whose disk loses synced data, or fails.
+//! A server whose disk loses synced data, is restored from a copy, or fails.
 
 use std::fs;
 use std::path::Path;
@@ -6,6 +6,7 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use cluster_tests::bad_disk::BadDisk;
 use cluster_tests::client::{EventStream, post_event, publish};
+use cluster_tests::cluster::with_wrong_clock;
 use cluster_tests::process::{Dev, run};
 use cluster_tests::single::Single;
 use serde_json::json;
@@ -112,6 +113,51 @@ async fn a_client_that_is_ahead_of_the_log_receives_a_gap_and_a_crash_causes_non
             assert_eq!(received, ["gap"], "{loss:?}");
         }
     }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_copy_of_a_stopped_server_gives_no_position_twice() -> Result<()> {
+    let place = Single::new()?;
+    let older = place.data.with_extension("older");
+    let mut server = place.start("").await?;
+    let behind = publish_many(&server, "old", 3).await?;
+    server.terminate().await?;
+    copy(&place.data, &older)?;
+    let mut server = place.start("").await?;
+    let ahead = publish_many(&server, "lost", 1).await?;
+    server.terminate().await?;
+    fs::remove_dir_all(&place.data)?;
+    fs::rename(&older, &place.data)?;
+
+    let server = place.start("").await?;
+    publish_many(&server, "new", 10).await?;
+    assert_eq!(resume(&server, &ahead).await?, ["gap"]);
+    assert_eq!(resume(&server, &behind).await?.len(), 10);
+    Ok(())
+}
+
+#[tokio::test]
+async fn clean_restarts_cost_no_gap_after_the_history_has_expired() -> Result<()> {
+    if cluster_tests::process::is_skipped_in_release() {
+        return Ok(());
+    }
+    let place = Single::new()?;
+    let mut server = place.start("").await?;
+    let cursor = publish_many(&server, "old", 1).await?;
+    for hour in 1..=3 {
+        server.terminate().await?;
+        server = Dev::start_command(with_wrong_clock(place.command("")?, hour * 3_600)).await?;
+        // The first subscriber of each run begins a new epoch.
+        EventStream::open(&server, "channel=room", "")
+            .await?
+            .block()
+            .await?;
+    }
+    server.terminate().await?;
+    let server = place.start("").await?;
+    publish_many(&server, "new", 10).await?;
+    assert_eq!(resume(&server, &cursor).await?.len(), 10);
     Ok(())
 }
 

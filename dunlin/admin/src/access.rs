@@ -20,9 +20,12 @@ use dunlin_config::content_token::ContentToken;
 use dunlin_config::host_name::HostName;
 use dunlin_config::tokens::{Holder, Refusal, Scope};
 use gateway::rebinding::is_rebindable;
+use proto::channel::{Alphabet, ChannelKey, ChannelName};
+use proto::console::hidden_name;
+use proto::id::AppId;
 use serde_json::json;
 
-use super::{Admin, Role};
+use super::{Admin, ErrorResponse, Role};
 
 /// Has the form of `Authorization`.
 const OWN_HEADER: &str = "x-dunlin-authorization";
@@ -118,11 +121,36 @@ pub(super) async fn guard(
 ) -> Response {
     match admin.admit(request.headers(), scope) {
         Ok(holder) => {
+            let may_read = holder.may(Scope::ContentRead) || !asks_for_user(request.uri().query());
+            if let Err(refusal) = admin.check_content(may_read, "a channel that names a user") {
+                return ErrorResponse::from(refusal).into_response();
+            }
             request.extensions_mut().insert(holder);
             next.run(request).await
         }
         Err(cause) => refuse(cause, request.headers(), scope),
     }
+}
+
+/// The name of a channel without its users. `None`: it contains none.
+pub(super) fn hidden_channel(app: &AppId, name: &str) -> Option<Arc<str>> {
+    let (app, channel) = (app.clone(), ChannelName::new(name, Alphabet::Wide).ok()?);
+    hidden_name(&ChannelKey { app, channel })
+}
+
+/// Whether the name of a channel contains a user.
+pub(super) fn names_user(app: &AppId, name: &str) -> bool {
+    hidden_channel(app, name).is_some()
+}
+
+/// Whether a query is about such a channel. Any answer about it shows whether the user is online.
+fn asks_for_user(query: Option<&str>) -> bool {
+    let pairs = || form_urlencoded::parse(query.unwrap_or_default().as_bytes());
+    let apps = pairs().filter(|(key, _)| key == "app");
+    let mut apps = apps.filter_map(|(_, app)| app.parse().ok());
+    apps.any(|app| {
+        pairs().any(|(key, name)| matches!(&*key, "name" | "channel") && names_user(&app, &name))
+    })
 }
 
 fn refuse(cause: Cause, headers: &HeaderMap, scope: Scope) -> Response {

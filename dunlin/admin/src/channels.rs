@@ -16,6 +16,7 @@ use proto::content::EVENT_BYTES_MAX;
 use proto::id::AppId;
 use proto::inspection::Question;
 
+use super::access::names_user;
 use super::actions::ChangeRequest;
 use super::errands::{QUICK, ask, ask_all, gateway_of, peers};
 use super::parameters::Parameters;
@@ -46,14 +47,21 @@ async fn list(
             "the list of Mastodon's timelines",
         )?;
     }
+    let hides_users = !holder.may(Scope::ContentRead);
     let errand = Errand::Channels {
         app: app.clone(),
         prefix: given.optional("prefix")?.unwrap_or_default(),
         after: given.optional("after")?,
         limit: given.limit()?,
+        hides_users,
     };
     let listed = ask(&admin, &gateway_of(&admin, &app).await?, errand).await?;
     let mut list: ChannelList = serde_json::from_value(listed).map_err(|_| not_understood())?;
+    // A gateway of 0.3.0 leaves nothing out.
+    let mut names = list.channels.iter().map(|listed| listed.name.as_str());
+    if hides_users && names.any(|name| names_user(&app, name)) {
+        admin.check_content(false, "until all gateways are upgraded, this list")?;
+    }
     count_subscribers(&admin, &app, &mut list).await;
     Ok(Json(list).into_response())
 }

@@ -21,7 +21,7 @@ use axum::{Extension, Router};
 use dunlin_config::tokens::{Holder, Scope};
 use proto::channel::{Alphabet, ChannelKey, ChannelName};
 use proto::console::traces::Poll;
-use proto::console::{Connection, Subject, hidden_name};
+use proto::console::{Connection, Subject};
 use proto::id::{AppId, ConnectionId, GatewayRef};
 use proto::inspection::{Answer, Question};
 use proto::mastodon;
@@ -127,9 +127,6 @@ async fn sample(call: Call) -> Result<Clients, Refusal> {
 async fn subscribers(call: Call) -> Result<Subscribers, Refusal> {
     let expected = || (400, "expected app and channel".to_owned());
     let key = call.channel()?.ok_or_else(expected)?;
-    if hidden_name(&key).is_some() {
-        call.check_scope()?;
-    }
     call.check_app().await?;
     let admin = &call.admin;
     let mut processes = call.gateways(&Subject::All).await?;
@@ -335,9 +332,6 @@ impl Call {
         };
         let channel = ChannelName::new(&name, Alphabet::Wide)
             .map_err(|error| (400, format!("channel: {error}")))?;
-        if channel.user().is_some() {
-            self.check_scope()?;
-        }
         let app = self.parameters.required("app")?;
         // Operators of Mastodon know the names in Redis.
         let timeline = name

@@ -313,7 +313,12 @@ async fn perform(admin: &Admin, errand: Errand) -> Reply {
                 prefix,
                 after,
                 limit,
-            } => json!(owners(&app)?.channels(&prefix, after, limit).await?),
+                hides_users,
+            } => json!(
+                owners(&app)?
+                    .channels(&prefix, after, limit, hides_users)
+                    .await?
+            ),
             Errand::Members { key, after, limit } => {
                 json!(owners(&key.app)?.members(key, after, limit).await?)
             }

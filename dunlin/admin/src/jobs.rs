@@ -12,6 +12,7 @@ use proto::webhook::{JobAction, JobFilter, Jobs};
 use serde::Deserialize;
 use serde_json::json;
 
+use super::access::hidden_channel;
 use super::actions::ChangeRequest;
 use super::{Admin, NOT_A_NODE, problem};
 
@@ -62,7 +63,11 @@ async fn list(
         let Jobs {
             jobs, endpoints, ..
         } = &mut found.jobs;
-        jobs.iter_mut().for_each(|job| job.body = None);
+        for job in jobs.iter_mut() {
+            let hidden = hidden_channel(&job.app, &job.channel);
+            job.channel = hidden.as_deref().unwrap_or(&job.channel).to_owned();
+            job.body = None;
+        }
         // Error pages often repeat the request.
         let responses = jobs
             .iter_mut()

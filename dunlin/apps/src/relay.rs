@@ -3,6 +3,7 @@
 
 use admin_core::messages::Relayed;
 use proto::codec;
+use proto::parts::{self, Parts};
 use proto::senders::OwnCluster;
 use proto::subject::{Address, ClusterName, Subject};
 use proto_bus::{BusHandle, Subscription};
@@ -47,8 +48,11 @@ impl Relay {
     pub fn send(&self, address: Address, message: &impl Serialize) {
         let own = *self.own.borrow();
         let payload = codec::encode_json(own.format, own.uuid, message);
-        if let Err(error) = self.bus.publish(&self.subject(address), payload) {
-            tracing::debug!(%error, "could not send a message for dashboards");
+        let subject = self.subject(address);
+        for part in parts::split(payload, self.bus.payload_limit(), proto::random::number) {
+            if let Err(error) = self.bus.publish(&subject, part) {
+                return tracing::debug!(%error, "could not send a message for dashboards");
+            }
         }
     }
 
@@ -57,6 +61,7 @@ impl Relay {
             needs_cluster: address == Address::Orders,
             subscription: self.bus.subscribe(self.subject(address)).await.ok(),
             own: self.own.subscribe(),
+            parts: Parts::default(),
         }
     }
 
@@ -75,6 +80,7 @@ pub struct Inbox {
     /// `None`: the bus is closed.
     subscription: Option<Subscription>,
     own: watch::Receiver<OwnCluster>,
+    parts: Parts,
     /// Orders and apps stay queued until the process knows whose they must be.
     needs_cluster: bool,
 }
@@ -89,7 +95,8 @@ impl Inbox {
             && let Some(subscription) = &mut self.subscription
             && let Some(payload) = subscription.next().await
         {
-            if let Some((named, message)) = codec::decode_json::<T>(&payload)
+            if let Some(payload) = self.parts.join(payload)
+                && let Some((named, message)) = codec::decode_json::<T>(&payload)
                 && self.own.borrow().admits(named, message.changes_state())
             {
                 return message;

@@ -156,6 +156,16 @@ impl Attachment {
         self.join.replace()
     }
 
+    /// Only the owner answers cursors, until it has answered a join.
+    pub(crate) fn doubt_window(&mut self) {
+        self.stream.doubt_window(true);
+    }
+
+    /// Whether the answer to its join may give clients earlier publications.
+    pub(crate) fn has_cursors(&self) -> bool {
+        !self.resumers.is_empty() || self.presence.as_deref().is_some_and(Presence::has_cursors)
+    }
+
     /// The link may have lost something. Asks for everything after the current position.
     pub(crate) fn refresh(&mut self) -> Ask {
         self.join.refresh()
@@ -221,6 +231,7 @@ impl Attachment {
     /// [contiguous](branches::is_contiguous).
     pub(crate) fn joined(&mut self, now: Timestamp, joined: Joined, steps: &mut Vec<Step>) -> Ask {
         let since = self.asked_since();
+        self.stream.doubt_window(false);
         let Joined {
             position: head,
             missed,

@@ -194,6 +194,9 @@ impl Edge {
         let Some(input) = self.check_format(input, effects) else {
             return;
         };
+        if let Some(key) = input.resumed() {
+            self.check_window(now, key);
+        }
         match input {
             Input::Publish { ticket, order } => self.publish(now, ticket, order, effects),
             Input::Follow {
@@ -506,6 +509,22 @@ impl Edge {
         None
     }
 
+    /// A client resumes a channel. The window must not give it what the owner has cleared or hidden,
+    /// while this gateway was frozen or cut off.
+    fn check_window(&mut self, now: Timestamp, key: &ChannelKey) {
+        let route = self.owners.of(key);
+        if self.nodes.may_have_news(now, &route.owner.id) || self.cluster.tables.lacks(&route.owner)
+        {
+            let channel = ChannelAddress {
+                shard: route.shard,
+                key: key.clone(),
+            };
+            if let Some(attachment) = self.channels.get_mut(&channel) {
+                attachment.doubt_window();
+            }
+        }
+    }
+
     fn publish(&mut self, now: Timestamp, ticket: Ticket, order: Order, effects: &mut Vec<Effect>) {
         if matches!(&order.action, Action::Publish(content) if content.bytes() > self.payload_limit.content())
         {
@@ -606,7 +625,8 @@ impl Edge {
         for answer in self.uplinks.tick(now, &self.owners, effects) {
             self.probing.answer(now, answer, false, effects);
         }
-        self.copying.tick(now, &self.owners, effects);
+        self.copying
+            .tick(now, self.cluster.format, &self.owners, effects);
         self.tick_links(now, effects);
         self.send_joins(now, quota, effects);
         self.inspections.tick(now, effects);

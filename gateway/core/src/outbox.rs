@@ -92,13 +92,21 @@ impl Outbox {
         self.frames.push_back(frame);
     }
 
-    /// Adds a frame before all others. Nothing may have been written yet.
-    pub fn push_front(&mut self, frame: Bytes) {
-        debug_assert!(!self.torn, "nothing can come before a frame that has begun");
+    /// Adds a frame after this many others.
+    pub fn insert(&mut self, at: usize, frame: Bytes) {
+        debug_assert!(
+            at > 0 || !self.torn,
+            "nothing can come before a frame that has begun"
+        );
         self.bytes += frame.len();
         self.owed += if self.owes() { frame.len() } else { 0 };
         self.others = self.others.saturating_add(1);
-        self.frames.push_front(frame);
+        self.frames.insert(at, frame);
+    }
+
+    /// Whether a part of the first frame has been written.
+    pub fn is_torn(&self) -> bool {
+        self.torn
     }
 
     /// Adds the rest of a publication, after the first `written` bytes.

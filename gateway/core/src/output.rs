@@ -4,6 +4,9 @@
 //! A socket with TLS can accept bytes that it cannot send yet. Its `flush` then fails with
 //! `WouldBlock`, and an empty frame stands for these bytes in the outbox. So the client counts as
 //! blocked, and the limit of age applies.
+//!
+//! A suspension holds back content, for as long as an outage lasts. Keep-alives pass it, or clients
+//! and proxies would end the connection.
 
 use std::io::{self, IoSlice};
 
@@ -24,8 +27,10 @@ pub(crate) struct Output {
     pub(crate) outbox: Outbox,
     /// Whether the socket is full, and the driver waits for room.
     pub(crate) is_blocked: bool,
-    /// Whether nothing is written, because the standing of the user is not known.
-    pub(crate) is_suspended: bool,
+    /// Whether content is held back, because the standing of the user is not known.
+    is_suspended: bool,
+    /// So many frames at the front of the outbox are written during a suspension.
+    passing: u32,
     /// Whether this is a stream of HTTP/1.1.
     has_chunks: bool,
     /// The head of a response that has not begun. Nothing is written before it.
@@ -66,13 +71,14 @@ impl Output {
             outbox: Outbox::default(),
             is_blocked: false,
             is_suspended: false,
+            passing: 0,
             has_chunks,
             head: None,
             written_at: now,
         }
     }
 
-    /// When something was last written or queued.
+    /// When something was last written, or queued without being held back by a suspension.
     pub(crate) fn written_at(&self) -> Timestamp {
         self.written_at
     }
@@ -89,12 +95,31 @@ impl Output {
 
     /// Queues bytes that only this client receives.
     pub(crate) fn push(&mut self, bytes: impl AsRef<[u8]> + Into<Bytes>, now: Timestamp) {
-        self.outbox.push(if self.has_chunks {
-            chunk::encode(bytes.as_ref())
-        } else {
-            bytes.into()
-        });
-        self.written_at = now;
+        self.outbox.push(self.frame(bytes));
+        self.note_write(now);
+    }
+
+    /// Queues a ping or a pong, which says nothing about any channel.
+    pub(crate) fn push_keepalive(&mut self, bytes: Bytes, now: Timestamp) {
+        if !self.is_suspended || self.is_held() {
+            return self.push(bytes, now);
+        }
+        self.outbox.insert(self.passing as usize, self.frame(bytes));
+        (self.passing, self.written_at) = (self.passing + 1, now);
+    }
+
+    fn frame(&self, bytes: impl AsRef<[u8]> + Into<Bytes>) -> Bytes {
+        match self.has_chunks {
+            true => chunk::encode(bytes.as_ref()),
+            false => bytes.into(),
+        }
+    }
+
+    #[inline]
+    fn note_write(&mut self, now: Timestamp) {
+        if !self.is_suspended {
+            self.written_at = now;
+        }
     }
 
     /// Queues bytes that many clients receive. `deflater`: set if they should be compressed.
@@ -106,7 +131,7 @@ impl Output {
     ) {
         let (bytes, _) = frame.for_client(self.coding(deflater));
         self.outbox.push(bytes.clone());
-        self.written_at = now;
+        self.note_write(now);
     }
 
     /// Shows the client of a stream that it has received everything.
@@ -125,7 +150,7 @@ impl Output {
         is_direct: bool,
         now: Timestamp,
     ) -> Write {
-        self.written_at = now;
+        self.note_write(now);
         if !is_direct || self.is_blocked || self.is_withheld() || !self.outbox.is_empty() {
             self.outbox.push_publication(frame.clone());
             return Write::Blocked;
@@ -141,21 +166,32 @@ impl Output {
         Write::Blocked
     }
 
-    /// Writes the outbox, many frames per write. There is nothing to do while output is withheld.
+    /// Writes the outbox, many frames per write, as far as it is not withheld.
     pub(crate) fn flush(&mut self, socket: &mut impl io::Write) -> Write {
-        if self.is_withheld() {
+        if self.is_withheld() && self.passing == 0 && !self.is_blocked {
             return Write::Done;
         }
-        while !self.outbox.is_empty() {
+        while self.writable() > 0 {
             let mut slices = [IoSlice::new(&[]); GATHER];
-            let count = self.outbox.gather(&mut slices);
+            let count = self.outbox.gather(&mut slices).min(self.writable());
+            let before = self.outbox.frames();
             match socket.write_vectored(&slices[..count]) {
                 Ok(written) => self.outbox.advance(written),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Write::Blocked,
                 Err(_) => return Write::Gone,
             }
+            let done = before - self.outbox.frames();
+            self.passing = self.passing.saturating_sub(done as u32);
         }
         self.flush_socket(socket)
+    }
+
+    /// The number of frames that may be written.
+    fn writable(&self) -> usize {
+        match self.is_withheld() {
+            true => self.passing as usize,
+            false => self.outbox.frames(),
+        }
     }
 
     /// The socket has accepted everything. Checks that it has sent it too.
@@ -183,6 +219,26 @@ impl Output {
         self.head.is_some()
     }
 
+    pub(crate) fn is_suspended(&self) -> bool {
+        self.is_suspended
+    }
+
+    /// Begins or ends a suspension. Returns whether one has ended.
+    pub(crate) fn set_suspended(&mut self, is_suspended: bool) -> bool {
+        if std::mem::replace(&mut self.is_suspended, is_suspended) == is_suspended {
+            return false;
+        }
+        // A full socket may have stopped within a block of several frames, which no keep-alive may
+        // divide. These frames are from before the suspension, so they are written.
+        let has_begun = is_suspended && (self.is_blocked || self.outbox.is_torn());
+        self.passing = if has_begun {
+            self.outbox.frames() as u32
+        } else {
+            0
+        };
+        !is_suspended
+    }
+
     /// Whether the server keeps output back, so that its waiting says nothing about the client.
     pub(crate) fn is_withheld(&self) -> bool {
         self.is_suspended || self.is_held()
@@ -191,7 +247,8 @@ impl Output {
     /// Puts the head before everything that waits.
     pub(crate) fn release_head(&mut self) {
         if let Some(head) = self.head.take() {
-            self.outbox.push_front(*head);
+            self.outbox.insert(0, *head);
+            self.passing += u32::from(self.is_suspended);
         }
     }
 
@@ -269,6 +326,38 @@ mod tests {
         socket.is_full = false;
         assert_eq!(output.flush(&mut socket), Write::Done);
         assert_eq!(socket.sent, b"lastclose");
+    }
+
+    #[test]
+    fn only_the_head_and_keepalives_pass_a_suspension() {
+        let (mut output, mut socket) = (Output::new(false, Timestamp(0)), Vec::new());
+        output.hold("head ".into());
+        output.set_suspended(true);
+        output.offer(&mut socket, &"secret ".into(), true, Timestamp(1));
+        output.release_head();
+        output.push_keepalive("ping ".into(), Timestamp(2));
+        output.push("reply", Timestamp(3));
+        output.push_keepalive("pong ".into(), Timestamp(4));
+        output.push("", Timestamp(5));
+        assert_eq!(output.flush(&mut socket), Write::Done);
+        assert_eq!(socket, b"head ping pong ");
+        assert_eq!(output.written_at(), Timestamp(4));
+        assert!(output.set_suspended(false));
+        output.flush(&mut socket);
+        assert_eq!(socket, b"head ping pong secret reply");
+    }
+
+    #[test]
+    fn a_keepalive_divides_no_block_that_has_begun() {
+        let (mut output, mut socket) = accepted(true);
+        output.push(" id", Timestamp(0));
+        output.is_blocked = true;
+        output.set_suspended(true);
+        output.push(" secret", Timestamp(0));
+        output.push_keepalive(" ping".into(), Timestamp(0));
+        socket.is_full = false;
+        assert_eq!(output.flush(&mut socket), Write::Done);
+        assert_eq!(socket.sent, b"last id ping");
     }
 
     #[test]

@@ -193,6 +193,11 @@ fn read_grant(
     now: UnixTime,
 ) -> Result<Grant, Error> {
     let jwt = Jwt::parse(token, &app.key)?;
+    if jwt.is_basic && app.revocable_for.is_some() {
+        return Err(Error::Malformed(
+            "has a claim twice or is not UTF-8, so its user could not be revoked",
+        ));
+    }
     if purpose != Purpose::App
         && let Some(keys) = centrifuge::keys(purpose, app, &jwt)?
     {

@@ -173,8 +173,8 @@ impl Handle {
         self.publish(order).await.map(drop)
     }
 
-    /// Changes the standing of a user. Returns it when no gateway acts on an earlier one any more, or
-    /// fails after [`DEADLINE`].
+    /// Changes the standing of a user. Returns it when it is on disk, and no gateway acts on an earlier
+    /// one any more, or fails after [`DEADLINE`].
     pub(crate) async fn revoke(
         &self,
         user: ChannelKey,
@@ -191,6 +191,7 @@ impl Handle {
                 Ok(QueryAnswer::Standing { standing, .. }) if standing.includes(change) => {
                     Ok(standing)
                 }
+                Err(ErrorCode::DiskFull) => Err(ErrorCode::DiskFull),
                 _ => Err(ErrorCode::UnknownOutcome),
             }
         };

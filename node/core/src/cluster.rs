@@ -99,6 +99,9 @@ pub enum Command {
         /// Empty if it is unknown.
         machine: String,
     },
+    /// Records that users have been revoked, so that the logs of crashed nodes are worth waiting
+    /// for. From format 4 on.
+    KeepLogs,
 }
 
 impl Command {
@@ -212,6 +215,9 @@ pub struct Cluster {
     /// Encoded separately as well.
     #[serde(skip)]
     pub catalog: Arc<Catalog>,
+    /// Whether [`Command::KeepLogs`] was applied. It is stored like the catalog.
+    #[serde(skip)]
+    pub has_revocations: bool,
 }
 
 impl Cluster {
@@ -244,6 +250,10 @@ impl Cluster {
                 self.with_member(&node, |member| member.is_stalled = is_stalled)
             }
             Command::Machine { node, machine } => self.set_machine(node, machine),
+            Command::KeepLogs => {
+                self.has_revocations = true;
+                Outcome::Done
+            }
             Command::Remove(node) => self.remove(&node),
             Command::Format(format) => {
                 self.format = self.format.max(format);

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! Only records of durable channels, webhook jobs and standings are written. Without durable channels,
-//! nothing waits for the log. The copy of a shard begins with
+//! only the answers to revocations wait for the log. The copy of a shard begins with
 //! [`Record::Begin`], which replaces any earlier copy. [`mod@format`] has the bytes,
 //! [`recovery`] turns them into shards again, [`claims`] decides which of these a node gets back,
 //! and [`compaction`] decides when the log is rewritten.
@@ -99,12 +99,14 @@ pub(crate) fn durable_part(record: &Arc<Record>, namespaces: &Namespaces) -> Opt
         Record::Keys(keys) => {
             return (keys.is_empty() && namespaces.has_durable()).then(|| Arc::clone(record));
         }
+        Record::Branches(_) => return namespaces.has_durable().then(|| Arc::clone(record)),
         Record::Hook(_) | Record::Standings(_) | Record::Forget { .. } => {
             return Some(Arc::clone(record));
         }
         // A start closes all epochs of the log.
         Record::Closed(_)
         | Record::Dismiss
+        | Record::Sync(_)
         | Record::Fragment(_)
         | Record::Whole
         | Record::Close { .. }

@@ -82,17 +82,31 @@ pub struct Demand {
     pub head: Offset,
     /// The offset of a gateway that begins to follow, and whose clients expect all later events.
     pub resumes: Option<Offset>,
+    /// Whether a [`FeedEvent::Start`] follows that offset.
+    pub is_before_start: bool,
+    /// Whether the epoch has begun with this demand, so that no other gateway has a position in it.
+    pub is_new_epoch: bool,
     /// Whether the previous owner has handed over all that it has published.
     pub is_released: bool,
 }
 
-/// A message for a shard.
+/// An event for a shard.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FeedItem {
     pub shard: ShardId,
     pub key: ChannelKey,
-    /// `None`: messages may have been lost before the next one.
-    pub message: Option<Message>,
+    pub event: FeedEvent,
+}
+
+/// What has happened to a channel at the source.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum FeedEvent {
+    Message(Message),
+    /// Messages may have been lost before the next one.
+    Gap,
+    /// The node listens from here on, and does not know what came before. That is a gap only if a
+    /// gateway returns from an earlier offset, to this owner or a later one.
+    Start,
 }
 
 /// What nodes send each other through the source.
@@ -190,11 +204,11 @@ struct Channel {
 }
 
 impl Channel {
-    fn fed(&self, message: Option<Message>) -> FeedItem {
+    fn fed(&self, event: FeedEvent) -> FeedItem {
         FeedItem {
             shard: self.shard,
             key: self.key.clone(),
-            message,
+            event,
         }
     }
 }
@@ -250,22 +264,17 @@ impl Feed {
                 return self.receive(&name, message, fed);
             }
             Input::Returned(returned) => {
-                for FeedItem {
-                    shard,
-                    key,
-                    message,
-                } in returned
-                {
+                for FeedItem { shard, key, event } in returned {
                     self.stop(now, shard);
                     let name = (self.source.topic)(&key).unwrap_or_default();
-                    match message {
-                        Some(message) => self.receive(&name, message, fed),
-                        None => self.owe_gap(&name, Cause::Overflow),
+                    match event {
+                        FeedEvent::Message(message) => self.receive(&name, message, fed),
+                        FeedEvent::Gap | FeedEvent::Start => self.owe_gap(&name, Cause::Overflow),
                     }
                 }
             }
-            Input::Dropped(FeedItem { key, message, .. }) => {
-                self.dropped += u64::from(message.is_some());
+            Input::Dropped(FeedItem { key, event, .. }) => {
+                self.dropped += u64::from(matches!(event, FeedEvent::Message(_)));
                 self.owe_gap(
                     &(self.source.topic)(&key).unwrap_or_default(),
                     Cause::Overflow,
@@ -367,13 +376,13 @@ impl Feed {
                 key: key.clone(),
                 before_claim: is_new.then_some(0),
                 held: Vec::new(),
-                coverage: Coverage::new(now, &demand),
+                coverage: Coverage::new(now, &demand, is_new),
                 connection: self.connection,
             };
             self.channels.insert(name.clone(), channel);
             self.changed.insert(name.clone());
         }
-        self.resume(&name, demand.resumes);
+        self.resume(&name, &demand);
     }
 
     fn stop(&mut self, now: Timestamp, shard: ShardId) {
@@ -391,7 +400,7 @@ impl Feed {
         };
         if channel.before_claim.is_none() && !self.leaving.contains_key(name) {
             self.gaps.announce_before_message(name, channel, fed);
-            fed.push(channel.fed(Some(message)));
+            fed.push(channel.fed(FeedEvent::Message(message)));
         } else if self.held_bytes < HELD_BYTES_MAX {
             self.held_bytes += message.bytes();
             channel.held.push(message);

@@ -381,6 +381,7 @@ fn golden_batches_and_echoes() {
             number: 43,
         }],
         lost: vec![(ShardId(1), Fence(7))],
+        synced: Vec::new(),
         refused_apps: crate::budget::Refused::None,
     };
     check(
@@ -422,6 +423,7 @@ fn golden_additions_of_format_2() {
         refused: Vec::new(),
         confirmed: Vec::new(),
         lost: Vec::new(),
+        synced: Vec::new(),
         refused_apps: crate::budget::Refused::Apps(Arc::new([key().app].into())),
     };
     check(

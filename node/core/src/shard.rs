@@ -79,6 +79,7 @@ use crate::cluster::gateways::LiveGateways;
 use crate::cluster::gone::Gone;
 use crate::disk::Receipt;
 use crate::feed::FeedItem;
+use crate::serving::pairs::SyncReport;
 use crate::webhooks::Settlement;
 use crate::webhooks::endpoints::Endpoints;
 use appending::Appender;
@@ -145,6 +146,12 @@ pub enum Input {
     Lost(NodeRef),
     /// An entry of the log is on disk.
     Synced(Receipt),
+    /// The log has passed an entry, and has left out this one or an earlier one.
+    LeftOut(Receipt),
+    /// A standby has dealt with a [`Record::Sync`](record::Record::Sync).
+    StandbySynced(NodeRef, SyncReport),
+    /// Whether the leader would give up the shard after a crash, without waiting for its logs.
+    LogsIgnored(bool),
     /// Whether the log cannot grow.
     DiskFull(bool),
     /// The apps for which there is no more memory.
@@ -279,21 +286,40 @@ impl Shard {
             }
             Input::Reopened(node) => self.replication.reopened(&node),
             Input::Lost(node) => self.replication.leave_out(&node),
-            Input::Synced(receipt) if receipt.fence == self.tenure.fence => {
-                self.replication.set_synced(receipt.number)
+            Input::Synced(receipt) | Input::LeftOut(receipt) => {
+                if receipt.fence == self.tenure.fence {
+                    let is_written = matches!(input, Input::Synced(_));
+                    self.replication.set_synced(receipt.number, is_written);
+                }
             }
-            Input::Synced(_) => {}
+            Input::StandbySynced(from, report) => {
+                let SyncReport {
+                    fill,
+                    number,
+                    is_written,
+                    ..
+                } = report;
+                self.replication
+                    .set_standby_synced(&from, fill, number, is_written);
+            }
+            Input::LogsIgnored(are_ignored) => self.copies.are_logs_ignored = are_ignored,
             Input::DiskFull(is_full) => self.capacity.is_disk_full = is_full,
             Input::Refusals(refusals) => self.capacity.refusals = refusals,
             Input::Endpoints(endpoints) => {
                 Webhooks::new(self, now, decisions).set_endpoints(endpoints)
             }
             Input::Settle(settlement) => Webhooks::new(self, now, decisions).settle(settlement),
-            Input::Feed(item) => feeding::publish(Appender::new(self, now, decisions), item),
+            Input::Feed(item) => {
+                let format = self.format;
+                feeding::publish(Appender::new(self, now, decisions), format, item);
+            }
             Input::Tick => self.is_ticking = true,
             Input::Continue => {}
         }
         self.emit_webhooks(now, decisions);
+        if self.copies.has_queries() {
+            Revoking::new(self, now, decisions).answer_queries();
+        }
         if self.has_more() && !quota.is_spent() {
             Following::new(self, now).remove_ended(quota, decisions);
             self.emit_webhooks(now, decisions);
@@ -377,6 +403,11 @@ impl Shard {
         self.format = format;
     }
 
+    /// Whether an external source feeds some of its channels, or has fed them.
+    pub fn has_fed_channels(&self) -> bool {
+        self.channels.has_fed()
+    }
+
     /// Sets whether the previous owner has handed over all that it has published.
     pub fn set_released(&mut self, is_released: bool) {
         self.feeding.is_released = is_released;
@@ -388,9 +419,6 @@ impl Shard {
             .expire(now, knows_interest, &mut self.replication, quota);
         self.keys.expire(now, quota);
         self.standings.expire(now);
-        if self.copies.has_queries() {
-            Revoking::new(self, now, decisions).answer_queries();
-        }
         self.presence
             .remove_orphans(now, &self.gateways.census, &self.channels.rosters);
         while let Some(members) =

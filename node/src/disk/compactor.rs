@@ -94,10 +94,11 @@ impl Compactor {
             return Ok(());
         }
         let first = self.log.with(Segments::rotate).await?;
-        self.log.progress.set_holes(false);
+        self.log.progress.begin_states();
         if self.visit_all(Some(&self.log)).await.is_none() || self.log.progress.has_holes() {
             return Ok(());
         }
+        self.log.progress.end_states();
         while let Some(oldest) = self
             .log
             .with(move |segments| Ok(segments.oldest_before(first)))

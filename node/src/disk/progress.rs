@@ -17,6 +17,8 @@ pub(super) struct Progress {
     queued_bytes: AtomicU64,
     /// Whether entries were left out since the last compaction began.
     has_holes: AtomicBool,
+    /// Whether a compaction that makes up for earlier holes has yet to end.
+    is_repairing: AtomicBool,
     is_syncing: AtomicBool,
     began_at: AtomicU64,
     ended_at: AtomicU64,
@@ -40,8 +42,25 @@ impl Progress {
         self.has_holes.load(SeqCst)
     }
 
-    pub(super) fn set_holes(&self, has_holes: bool) {
-        self.has_holes.store(has_holes, SeqCst);
+    pub(super) fn is_whole(&self) -> bool {
+        !self.has_holes() && !self.is_repairing.load(SeqCst)
+    }
+
+    pub(super) fn leave_out(&self) {
+        self.has_holes.store(true, SeqCst);
+    }
+
+    /// A compaction begins to write the states of all shards.
+    pub(super) fn begin_states(&self) {
+        if self.has_holes() {
+            self.is_repairing.store(true, SeqCst);
+            self.has_holes.store(false, SeqCst);
+        }
+    }
+
+    /// The states of all shards are on disk.
+    pub(super) fn end_states(&self) {
+        self.is_repairing.store(false, SeqCst);
     }
 
     /// Measures a sync. One that fails does not count as completed.

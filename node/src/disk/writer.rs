@@ -2,7 +2,7 @@
 //! syncs them together.
 //!
 //! A write that lacks room is repeated until it succeeds, and no later one is confirmed before. A
-//! log with only webhook jobs, for which nothing waits, is synced less often; a write that lacks
+//! log without durable channels, for which no publication waits, is synced less often; a write that lacks
 //! room is left out, and a compaction makes up for it. Other errors end the writer and the node.
 
 use std::io;
@@ -68,7 +68,7 @@ impl Writer {
             while let Some(shortage) = self.attempt(|writer| writer.append(&group))? {
                 self.report(Some(shortage));
                 if !self.is_awaited {
-                    self.progress.set_holes(true);
+                    self.progress.leave_out();
                     break;
                 }
                 if self.is_full.is_closed() {

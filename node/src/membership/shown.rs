@@ -85,7 +85,8 @@ fn agreed(before: &MapSnapshot, cluster: &Cluster) -> Arc<Agreed> {
     let is_same = before.cluster.rows_version() == cluster.rows_version()
         && Arc::ptr_eq(&before.agreed.gone, cluster.gone())
         && Arc::ptr_eq(known, &map)
-        && before.agreed.format == cluster.format();
+        && before.agreed.format == cluster.format()
+        && before.cluster.has_revocations == cluster.has_revocations;
     if is_same {
         return Arc::clone(&before.agreed);
     }

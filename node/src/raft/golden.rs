@@ -25,4 +25,15 @@ fn a_snapshot_keeps_its_bytes() {
     Arc::make_mut(&mut applied.cluster.catalog).version = 7;
     expect_test::expect!["93c092c092908096c08090000080928080920780"]
         .assert_eq(&hex::encode(applied.encode()));
+    let mut applied = AppliedState::default();
+    applied.cluster.has_revocations = true;
+    let bytes = applied.encode();
+    assert_eq!(
+        hex::encode(&bytes),
+        "93c092c092908096c08090000080928080920080c3"
+    );
+    assert_eq!(
+        AppliedState::decode(&bytes).unwrap().cluster,
+        applied.cluster
+    );
 }

@@ -30,23 +30,28 @@ pub(super) struct AppliedState {
 }
 
 impl AppliedState {
-    /// The snapshot. The destinations of shards follow as a second value and the catalog of apps
-    /// as a third. Empty values at the end are left out.
+    /// The snapshot. The destinations of shards follow as a second value, the catalog of apps
+    /// as a third, and in format 4 whether there were revocations. Empty values at the end are left out.
     pub(super) fn encode(&self) -> Vec<u8> {
         let expected = "our types always encode into memory";
         let mut bytes = rmp_serde::to_vec(self).expect(expected);
         let destinations = self.cluster.destinations();
         let catalog = &self.cluster.catalog;
-        if !destinations.is_empty() || catalog.version > 0 {
+        let has_revocations = self.cluster.has_revocations;
+        let has_catalog = catalog.version > 0 || has_revocations;
+        if !destinations.is_empty() || has_catalog {
             rmp_serde::encode::write(&mut bytes, destinations).expect(expected);
         }
-        if catalog.version > 0 {
+        if has_catalog {
             rmp_serde::encode::write(&mut bytes, catalog).expect(expected);
+        }
+        if has_revocations {
+            rmp_serde::encode::write(&mut bytes, &true).expect(expected);
         }
         bytes
     }
 
-    /// Decodes a snapshot with one, two or three values.
+    /// Decodes a snapshot with one to four values.
     ///
     /// # Errors
     /// If the bytes are no snapshot.
@@ -57,7 +62,10 @@ impl AppliedState {
             applied.cluster = applied.cluster.with_destinations(destinations);
         }
         if !bytes.is_empty() {
-            applied.cluster.catalog = unpack(bytes)?;
+            applied.cluster.catalog = rmp_serde::from_read(&mut bytes)?;
+        }
+        if !bytes.is_empty() {
+            applied.cluster.has_revocations = unpack(bytes)?;
         }
         Ok(applied)
     }

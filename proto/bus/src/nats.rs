@@ -127,6 +127,26 @@ struct Counters {
     dropped: AtomicU64,
     unsent: AtomicU64,
     switches: AtomicU64,
+    /// The largest payload since the last violation of a limit.
+    largest: AtomicUsize,
+    /// A size below the limit of the account, which servers state only after the login, where the client
+    /// library ignores it. 0: no such limit has shown.
+    account_limit: AtomicUsize,
+}
+
+impl Counters {
+    /// The server has closed the connection for a payload that its greeting allows.
+    fn lower_limit(&self) {
+        let largest = self.largest.swap(0, Ordering::Relaxed);
+        if largest > 0 {
+            let below = PayloadLimit::new(largest.next_power_of_two() / 2);
+            self.account_limit.store(below.message(), Ordering::Relaxed);
+        }
+    }
+
+    fn account_limit(&self) -> Option<usize> {
+        Some(self.account_limit.load(Ordering::Relaxed)).filter(|bytes| *bytes > 0)
+    }
 }
 
 /// A payload that is counted for as long as the client library holds it.
@@ -226,9 +246,13 @@ impl Bus for NatsBus {
             return Err(Error::TooLarge(bytes));
         }
         let connection = self.current.get();
-        if !connection.is_connected() {
+        let fits = self.counters.account_limit().is_none_or(|max| bytes <= max);
+        if !connection.is_connected() || !fits {
             self.unsent();
             return Ok(());
+        }
+        if bytes > self.counters.largest.load(Ordering::Relaxed) {
+            self.counters.largest.fetch_max(bytes, Ordering::Relaxed);
         }
         let waiting = CountedPayload::new(payload, &self.counters);
         if self.counters.waiting_bytes.load(Ordering::Relaxed) > WAITING_BYTES_MAX {
@@ -262,7 +286,11 @@ impl Bus for NatsBus {
         match self.current.get().client.max_payload() {
             // No server has answered yet.
             0 => PayloadLimit::default(),
-            bytes => PayloadLimit::new(bytes),
+            bytes => PayloadLimit::new(
+                self.counters
+                    .account_limit()
+                    .map_or(bytes, |it| it.min(bytes)),
+            ),
         }
     }
 

@@ -122,6 +122,8 @@ pub enum Reply {
     },
     /// To [`Request::Standings`](super::Request::Standings), or after a change.
     Standings(StandingChanges),
+    /// To [`Request::Renew`](super::Request::Renew).
+    Renewed(super::RenewedLeases),
 }
 
 /// The recent number of subscribers of a channel at all gateways.

@@ -72,6 +72,8 @@ pub enum Request {
     ReadShared(ReadShared),
     /// Ask for the standings of users, and for a lease on them.
     Standings(CopyStandings),
+    /// Format 4: renew many such leases.
+    Renew(super::RenewLeases),
 }
 
 impl Request {
@@ -93,6 +95,7 @@ impl Request {
             | Self::Inspect { .. }
             | Self::Repair(_)
             | Self::NoMembersExcept(_)
+            | Self::Renew(_)
             | Self::ReadShared(_) => None,
         }
     }

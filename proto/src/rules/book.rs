@@ -81,6 +81,12 @@ impl RuleBook {
         rules
     }
 
+    /// Whether clients could read the history of a channel under earlier rules, and cannot under these.
+    pub fn hides_more_than(&self, earlier: &Self, key: &ChannelKey) -> bool {
+        self.rules(key).client_history == ClientHistory::None
+            && earlier.rules(key).client_history == ClientHistory::All
+    }
+
     /// The history that each node would keep of a channel.
     pub fn histories(&self, key: &ChannelKey) -> impl Iterator<Item = &HistoryLimits> {
         let own = self.of_nodes.is_empty().then_some(&self.own);

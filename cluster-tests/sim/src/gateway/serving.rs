@@ -295,8 +295,8 @@ impl Serving {
         {
             let (epoch, offset) = (*epoch, publication.offset);
             let at = Position { epoch, offset };
-            let fact = publication
-                .is_clear()
+            // In a fed channel, a clearing only marks where an owner began to listen.
+            let fact = (publication.is_clear() && key.app != proto::mastodon::app())
                 .then_some(HistoryFact::ClearDelivered(self.number, at));
             out.facts.extend(fact.map(|fact| fact.of(channel_of(&key))));
         }

@@ -108,7 +108,7 @@ pub fn check(trace: &Trace) -> Verdict {
                         |made: Option<Moment>| made.is_some() && !is_kept(&limits, *at, gap, made, now);
                     let joined = trace.joined_after(*at).filter(|_| gap.latest == *at);
                     is_kept(&limits, *at, gap, missed_at, now)
-                        && !(has_expired(lacked) && trace.count(Case::ExcusedExpiredBranch))
+                        && !(has_expired(lacked) && trace.first_format < proto::format::Format::Four && trace.count(Case::ExcusedExpiredBranch))
                         && !(cleared.get(&at.epoch) >= Some(&at.offset)
                             && trace.count(Case::ExcusedCleared))
                         && !(has_expired(joined) && trace.count(Case::ExcusedExpiredJoin))

@@ -3,6 +3,8 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
+use proto::format::Format;
+
 use super::{Verdict, broken};
 use crate::clock::Moment;
 use crate::coverage::Case;
@@ -35,7 +37,12 @@ pub fn nothing_after_revocation(trace: &Trace) -> Verdict {
     for (entry, fact) in trace.facts() {
         let fact = match *fact {
             Fact::Revocation(fact) => fact,
-            Fact::StartedPartial { .. } if trace.rules.has(Ack::Disk) => continue,
+            // Before format 4, the answer does not wait for the log of a standby.
+            Fact::StartedPartial { .. }
+                if trace.rules.has(Ack::Disk) || trace.first_format >= Format::Four =>
+            {
+                continue;
+            }
             Fact::StartedEmpty { shard, .. } | Fact::StartedPartial { shard, .. } => {
                 losses.insert(shard, entry);
                 for promise in &mut promises {

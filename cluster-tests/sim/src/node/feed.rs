@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::mem;
 
-use node_core::feed::{Feed, FeedItem, Input, Message, Notice, Source};
+use node_core::feed::{Feed, FeedEvent, FeedItem, Input, Message, Notice, Source};
 use node_core::serving::shards;
 use node_core::shard::effect::ToWorker;
 use proto::mastodon;
@@ -57,7 +57,10 @@ impl Subscriber {
             ToWorker::Released(shard) => Input::Released(*shard),
             ToWorker::Demand(demand) => Input::Demand(demand.clone()),
             ToWorker::Dropped(fed) => Input::Dropped(fed.clone()),
-            ToWorker::Forget(_) | ToWorker::Write(..) | ToWorker::Offer(_) => return,
+            ToWorker::Forget(_)
+            | ToWorker::StandingsUnknown
+            | ToWorker::Write(..)
+            | ToWorker::Offer(_) => return,
         });
     }
 
@@ -157,9 +160,9 @@ impl Node {
                 returned.push(fed);
                 continue;
             }
-            let copies = match fed.message {
-                None if self.mistake.is(Mistake::FeedGapDropped) => 0,
-                Some(_) if self.mistake.is(Mistake::FedTwice) => 2,
+            let copies = match fed.event {
+                FeedEvent::Gap if self.mistake.is(Mistake::FeedGapDropped) => 0,
+                FeedEvent::Message(_) if self.mistake.is(Mistake::FedTwice) => 2,
                 _ => 1,
             };
             let inputs = std::iter::repeat_n(fed, copies).map(shards::Input::Feed);

@@ -294,7 +294,7 @@ impl Node {
                 }
                 Effect::Begin(succession) => self.begin(now, succession, trace, out),
                 Effect::Write(entries, number) => self.write(now, entries, number, trace, out),
-                Effect::Propose(sets) => out.proposals.push(sets),
+                Effect::Propose(command) => out.proposals.push(command),
                 Effect::Assign(leases) => self.publish_leases(leases),
                 Effect::Extend { leases, is_awaited } => {
                     self.publish_leases(leases);
@@ -452,6 +452,7 @@ impl Node {
                 }
             }
             ToReplicator::Propose(proposal) => self.assume_committed(proposal),
+            ToReplicator::KeepLogs => {}
         }
         self.tell(now, replicator::Input::Shard(effect), trace, out);
     }

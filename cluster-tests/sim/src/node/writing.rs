@@ -19,8 +19,10 @@ use crate::trace::Trace;
 /// What waits for the disk.
 #[derive(Debug, Default)]
 pub struct Log {
-    /// Whether any channel is durable. Otherwise the log only has webhooks, and no standby waits for it.
+    /// Whether any channel is durable. Otherwise no confirmation waits for the log.
     pub(super) is_awaited: bool,
+    /// Whether all shards are written before the first revocation.
+    pub(super) is_needed: bool,
     /// The entries that no sync has begun with.
     pub next: Group,
     last_sync: Option<LastSync>,
@@ -29,9 +31,10 @@ pub struct Log {
 }
 
 impl Log {
-    pub(super) fn new(is_awaited: bool) -> Self {
+    pub(super) fn new(is_awaited: bool, is_needed: bool) -> Self {
         Self {
             is_awaited,
+            is_needed,
             ..Self::default()
         }
     }
@@ -104,9 +107,9 @@ impl Node {
         }
         match number {
             Some(number) if self.mistake.is(Mistake::ConfirmedUnsynced) => {
-                self.tell(now, replicator::Input::Synced(number), trace, out);
+                self.tell(now, written(number), trace, out);
             }
-            _ => log.next.confirmation = number,
+            _ => log.next.confirmation = number.or(log.next.confirmation),
         }
     }
 
@@ -127,7 +130,7 @@ impl Node {
         }
         let (group, _) = group.unwrap_or_default();
         if let Some(number) = group.confirmation {
-            self.tell(now, replicator::Input::Synced(number), trace, out);
+            self.tell(now, written(number), trace, out);
         }
         for receipt in group.receipts {
             let worker = &mut self.workers[usize::from(receipt.shard.0) % WORKERS];
@@ -135,4 +138,9 @@ impl Node {
         }
         self.run(now, trace, out);
     }
+}
+
+fn written(number: u64) -> replicator::Input<'static> {
+    let is_written = true;
+    replicator::Input::Synced { number, is_written }
 }

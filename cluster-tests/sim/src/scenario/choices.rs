@@ -54,13 +54,14 @@ pub const IMPOSSIBLE: &[(&[&str], &[&str], &str)] = &[
             "Compaction",
             "ack Disk",
             "Webhooks=true",
+            "Revocation=true",
         ],
         "these need a log, or begin one",
     ),
     (
-        &["log=webhooks"],
-        &["ack Disk", "Webhooks=false"],
-        "this log has only webhooks",
+        &["log=no channel"],
+        &["ack Disk"],
+        "this log has only webhooks and standings",
     ),
     (
         &["log=all"],
@@ -80,7 +81,7 @@ impl Scenario {
         let log = match (self.rules.has(Ack::Disk), self.rules.has(Ack::Standby)) {
             (true, true) => "some",
             (true, false) => "all",
-            (false, _) if self.has_log() => "webhooks",
+            (false, _) if self.has_log() => "no channel",
             (false, _) => "none",
         };
         let mut choices = BTreeSet::from([

@@ -75,6 +75,8 @@ pub enum Kind {
     Move,
     Removal,
     AppChange,
+    GatewayDrain,
+    CountsOff,
 }
 
 struct Generator<'a> {
@@ -137,6 +139,7 @@ impl Kind {
             | Self::Flood
             | Self::ZoneDeath
             | Self::ClockSet
+            | Self::CountsOff
             | Self::LeavesLost => 1,
             Self::KillsNextOwners | Self::RestartsPromoted | Self::PausesProposers => 1,
             Self::PowerCut | Self::StarvedStops | Self::LostDisk | Self::Removal => 2,
@@ -320,6 +323,15 @@ impl Generator<'_> {
             Kind::Move => ((1, 2), Fault::Move(shard, node)),
             Kind::Removal => ((2_000, 8_000), Fault::Removal(node)),
             Kind::AppChange => ((1, 2), Fault::AppChange),
+            Kind::CountsOff => ((100, 10_000), Fault::CountsOff(gateway)),
+            Kind::GatewayDrain => {
+                let length = self.random.between(50, 5_000);
+                let away = self.random.between(absence.0, absence.1);
+                let from = self.beginning(length + away);
+                self.add(from, length, Fault::GatewayDrain(gateway));
+                let end = self.crash(Process::Gateway(gateway), true);
+                return self.add(from + length, away, end);
+            }
             Kind::LastLoss => {
                 let (length, permille) = (
                     self.random.between(100, 2_000),

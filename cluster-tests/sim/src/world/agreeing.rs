@@ -254,8 +254,10 @@ impl World {
         }
         let Some(lead) = proposal.lead else {
             let now = self.timestamp(by);
-            if let (Program::Node(node), [RaftRequest::Propose(Command::Replicas(_))]) =
-                (&mut self.slots[by].program, &proposal.requests[..])
+            if let (
+                Program::Node(node),
+                [RaftRequest::Propose(Command::Replicas(_) | Command::KeepLogs)],
+            ) = (&mut self.slots[by].program, &proposal.requests[..])
             {
                 node.proposed(now);
             }

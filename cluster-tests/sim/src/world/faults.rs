@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use super::{Event, Program, SUBSCRIPTION, World};
-use crate::faults::Fault;
+use crate::faults::{Fault, Window};
+use crate::features::Feature;
 use crate::network::{BusFaults, LOCAL};
 use crate::trace::{Fact, Process};
+use crate::worker::Operation;
 
 impl World {
     pub(super) fn is_crashed(&self, at: usize) -> bool {
@@ -108,6 +110,14 @@ impl World {
             | Fault::LostEnd(_)
             | Fault::Flood
             | Fault::Compaction(_) => self.change_machines(fault, begins),
+            Fault::GatewayDrain(gateway) => {
+                let Window { from, to, .. } = self.scenario.faults[window];
+                self.reconfigure(gateway, Operation::Drain(begins.then(|| to.since(from))));
+            }
+            Fault::CountsOff(gateway) => {
+                let counts = !begins && self.scenario.features.has(Feature::Counts);
+                self.reconfigure(gateway, Operation::ChangeApp { counts });
+            }
             Fault::Stall(node, task) => self.stall(usize::from(node), task, begins),
             Fault::BusSplit { second, .. } => self.split_bus(second, begins),
             Fault::BusAway => {
@@ -116,6 +126,13 @@ impl World {
                 self.network.bus_life += u32::from(begins);
             }
             _ => self.apply_faults(),
+        }
+    }
+
+    fn reconfigure(&mut self, gateway: u8, operation: Operation) {
+        let at = self.network.index(Process::Gateway(gateway));
+        if let Program::Gateway(gateway) = &mut self.slots[at].program {
+            gateway.operate(operation);
         }
     }
 

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use node_core::cluster::Command;
 use node_core::cluster::placement::Target;
 use proto::id::NodeRef;
 use proto::shard::ShardId;
@@ -100,8 +99,8 @@ impl World {
                 self.send_on_way((to, at), true, bytes);
             }
         }
-        for sets in proposals {
-            self.propose(at, Command::Replicas(sets));
+        for command in proposals {
+            self.propose(at, command);
         }
     }
 

@@ -4,14 +4,15 @@ use anyhow::Result;
 use cluster_tests::client::Pusher;
 use cluster_tests::member::Member;
 use cluster_tests::traffic::Publisher;
+use proto::app::Secret;
 use serde_json::{Value, json};
 
 use super::{APP, Console, HOSTILE, Site, column, rows, word};
 
 const LONG: &str =
     "[[namespaces]]\nmatch = 'long'\nhistory_publications = 5000\nhistory_bytes = '8M'\n";
-const CHAT: &str = "[[apps]]\nid = 'chat'\nkey = 'chat-key'\nsecret = 's'\n[apps.centrifuge]\nanonymous = 'always'\n\
-    [[apps.centrifuge.namespaces]]\nname = 'room'\npresence = true\nallow_subscribe_for_client = true\nallow_subscribe_for_anonymous = true\n";
+const CHAT: &str = "[[apps]]\nid = 'chat'\nkey = 'chat-key'\nsecret = 's'\n[apps.centrifuge]\nanonymous = 'always'\ntokens = { secret = 't' }\n\
+    [[apps.centrifuge.namespaces]]\nname = 'room'\npresence = true\nallow_user_limited_channels = true\nallow_subscribe_for_client = true\nallow_subscribe_for_anonymous = true\n";
 
 #[tokio::test]
 async fn a_node_lists_searches_and_publishes_to_channels() -> Result<()> {
@@ -21,6 +22,7 @@ async fn a_node_lists_searches_and_publishes_to_channels() -> Result<()> {
     searches_the_whole_history(&site).await?;
     publishes_a_test_event(&site).await?;
     serves_wide_names(&site).await?;
+    hides_users_in_names(&site).await?;
     refuses_bad_requests(&site.at("n1", "operator")).await?;
 
     let viewer = site.at("n1", "viewer");
@@ -211,6 +213,34 @@ async fn serves_wide_names(site: &Site) -> Result<()> {
     operator
         .prints(&format!("test-event {name}"), &["published"])
         .await
+}
+
+async fn hides_users_in_names(site: &Site) -> Result<()> {
+    let claims = json!({ "sub": "ann" });
+    let token = gateway_core::token::sign(&Secret::new("t"), &json!({ "alg": "HS256" }), &claims);
+    let mut client = Pusher::open_at(site.clients("g2"), "/connection/websocket").await?;
+    for command in [
+        json!({ "id": 1, "connect": { "token": token } }),
+        json!({ "id": 2, "subscribe": { "channel": "room:d#ann,bob" } }),
+        json!({ "id": 3, "subscribe": { "channel": "room:d" } }),
+    ] {
+        client.send(&command).await?;
+        let reply = client.frame().await?;
+        assert!(reply["error"].is_null(), "{reply}");
+    }
+    let (viewer, reader) = (site.at("n1", "viewer"), site.at("n1", "reader"));
+    let list = "inspect channels --app chat --prefix room:d";
+    reader.prints(list, &["room:d#ann,bob"]).await?;
+    let shown = viewer.text(list).await?;
+    assert!(
+        shown.contains("room:d") && !shown.contains("#ann"),
+        "{shown}"
+    );
+    for question in ["channel", "history", "subscribers"] {
+        let line = format!("inspect {question} room:d#ann,bob --app chat");
+        viewer.fails(&line, 69, "content:read").await?;
+    }
+    Ok(())
 }
 
 async fn refuses_bad_requests(operator: &Console) -> Result<()> {

@@ -3,6 +3,7 @@
 //! A bundle is given to other people, so it has less than the scope `cluster:read` shows. Settings
 //! mask their secrets themselves. This module also removes the keys of apps, the names of channels
 //! (which often contain the id of a user), and causes of conditions that can quote rejected input.
+//! Any word in the path of a URL can be a secret, so no file has such a path.
 
 use std::collections::BTreeMap;
 
@@ -76,6 +77,8 @@ impl Description {
         for key in self.apps.iter_mut().filter_map(|app| app.get_mut("key")) {
             *key = "***".into();
         }
+        shorten_urls(&mut self.configuration);
+        self.apps.iter_mut().for_each(shorten_urls);
         self
     }
 }
@@ -117,6 +120,15 @@ fn redact(conditions: &mut [Condition]) {
     }
 }
 
+fn shorten_urls(value: &mut Value) {
+    match value {
+        Value::String(text) if text.contains("://") => *text = with_short_urls(text),
+        Value::Array(values) => values.iter_mut().for_each(shorten_urls),
+        Value::Object(members) => members.values_mut().for_each(shorten_urls),
+        _ => {}
+    }
+}
+
 /// Leaves only scheme, host and port of each URL.
 fn with_short_urls(text: &str) -> String {
     let shorten = |word: &str| {
@@ -141,7 +153,10 @@ pub fn files(
     unanswered: Vec<MissingPeer>,
     incomplete: Option<String>,
 ) -> Vec<(String, String)> {
+    // Processes of earlier releases leave some paths in.
     let file = |path: &str, value: &Value| {
+        let mut value = value.clone();
+        shorten_urls(&mut value);
         (
             format!("{path}.json"),
             escape::json(format_args!("{value:#}\n")),
@@ -176,12 +191,13 @@ pub fn files(
     for (peer, description) in described {
         // The names of processes have neither dots nor slashes.
         let path = |name: &str| format!("{}s/{}/{name}", peer.role.as_str(), peer.name);
+        let labels = Vec::from_iter(description.metrics.split('"').map(with_short_urls));
         files.extend([
             file(&path("process"), &description.process),
             file(&path("conditions"), &json!(description.conditions)),
             file(&path("configuration"), &description.configuration),
             file(&path("apps"), &json!(description.apps)),
-            (path("metrics.txt"), escape::printable(&description.metrics)),
+            (path("metrics.txt"), escape::printable(&labels.join("\""))),
         ]);
     }
     files
@@ -199,6 +215,27 @@ mod tests {
         let is_named = |overview: Overview| json!(overview).to_string().contains("user.42");
         assert!(is_named(Overview::of(&world.seen())));
         assert!(!is_named(overview(&world.seen())));
+    }
+
+    #[test]
+    fn no_file_has_the_path_of_a_url() {
+        let url = "https://hooks.example/in/banana";
+        let description = Description {
+            configuration: json!({ "proxies": { "connect": url } }),
+            apps: vec![json!({ "webhooks": [{ "url": url }] })],
+            metrics: format!("jobs{{endpoint=\"{url}\"}} 1\n"),
+            ..Description::default()
+        };
+        let peer = json!({ "role": "node", "name": "n1" });
+        let described = [(serde_json::from_value(peer).unwrap(), description)].into();
+        let overview = overview(&crate::world::World::new(1, 1).seen());
+        let texts = files(&overview, &described, Vec::new(), None);
+        let all = String::from_iter(texts.into_iter().map(|(_, text)| text));
+        assert_eq!(
+            all.matches("https://hooks.example/***\"").count(),
+            3,
+            "{all}"
+        );
     }
 
     #[test]

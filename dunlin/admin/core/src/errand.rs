@@ -36,6 +36,8 @@ pub enum Errand {
         prefix: String,
         after: Option<ListCursor>,
         limit: usize,
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        hides_users: bool,
     },
     Members {
         key: ChannelKey,

@@ -28,6 +28,7 @@ use proto::{mastodon, surrogates};
 use serde_json::json;
 
 use crate::Admin;
+use crate::access::names_user;
 use crate::errands::{GatewayHandles, unanswered};
 use crate::inspect::answer;
 
@@ -74,6 +75,7 @@ impl<'a> Owners<'a> {
         prefix: &str,
         after: Option<ListCursor>,
         limit: usize,
+        hides_users: bool,
     ) -> Result<ChannelList, Refusal> {
         if ChannelKind::of(prefix) == ChannelKind::User {
             return Err((
@@ -89,8 +91,8 @@ impl<'a> Owners<'a> {
         if first >= shards {
             return Err((400, "after: this cluster has no such shard".into()));
         }
-        let pages =
-            (first..shards).map(|shard| self.of_shard(ShardId(shard), prefix, after.take(), limit));
+        let pages = (first..shards)
+            .map(|shard| self.of_shard(ShardId(shard), prefix, after.take(), limit, hides_users));
         let mut pages = stream::iter(pages).buffered(QUERIES_MAX);
         let (mut found, mut complete) = (Vec::new(), true);
         while found.len() <= limit
@@ -111,6 +113,7 @@ impl<'a> Owners<'a> {
             channels,
             next,
             complete,
+            hides_users,
         })
     }
 
@@ -121,6 +124,7 @@ impl<'a> Owners<'a> {
         prefix: &str,
         mut after: Option<ChannelName>,
         limit: usize,
+        hides_users: bool,
     ) -> Result<(Vec<(ShardId, ListedChannel)>, bool), Refusal> {
         // For other apps, gateways do not report changes of the number.
         let are_counted = self.app.as_ref().is_some_and(|app| app.subscription_count);
@@ -134,7 +138,7 @@ impl<'a> Owners<'a> {
             after = page.channels.last().map(|(name, _)| name.clone());
             for (at, (name, users)) in page.channels.into_iter().enumerate() {
                 let subscribers = page.subscribers.get(at).copied().filter(|_| are_counted);
-                if name.user().is_none() {
+                if name.user().is_none() && !(hides_users && names_user(&self.id, name.as_str())) {
                     found.push((
                         shard,
                         ListedChannel {

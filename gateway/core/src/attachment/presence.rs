@@ -190,6 +190,11 @@ impl Presence {
         self.has_cursors &= !self.entrants.is_empty();
     }
 
+    /// Whether an entrant may be resuming.
+    pub(super) fn has_cursors(&self) -> bool {
+        self.has_cursors
+    }
+
     /// The cursors of entrants that only wait for what they have missed.
     pub(super) fn cursors(&self, stream: &Stream) -> impl Iterator<Item = Position> {
         let view = self.roster.view();

@@ -54,6 +54,10 @@ impl Stream {
         &self.window
     }
 
+    pub(super) fn doubt_window(&mut self, is_doubted: bool) {
+        self.window.is_doubted = is_doubted;
+    }
+
     /// The retained publication, for a new subscriber.
     pub(super) fn kept(&self) -> Option<Retained> {
         self.cache.get().cloned()

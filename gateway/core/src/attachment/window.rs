@@ -19,6 +19,8 @@ pub(super) struct Window {
     ring: VecDeque<Arc<Publication>>,
     /// The epochs that the present one continues, each with the offset of the branch that ends it.
     branches: Vec<Position>,
+    /// Whether the owner may have cleared or hidden the publications unnoticed.
+    pub(super) is_doubted: bool,
 }
 
 impl Window {
@@ -79,7 +81,7 @@ impl Window {
     }
 
     /// Everything after a cursor, up to `head`, the position of the channel. `None`: the window
-    /// does not reach back that far, or the channel has not passed the cursor.
+    /// does not reach back that far or is doubted, or the channel has not passed the cursor.
     pub(super) fn since(&self, cursor: Position, head: Position) -> Option<Vec<Arc<Publication>>> {
         if !self.has_passed(cursor, head) {
             return None;
@@ -87,7 +89,7 @@ impl Window {
         if cursor == head {
             return Some(Vec::new());
         }
-        let first = self.ring.front()?.offset;
+        let first = self.ring.front().filter(|_| !self.is_doubted)?.offset;
         let skip = cursor.offset.next().0.checked_sub(first.0)?;
         Some(self.ring.iter().skip(skip as usize).cloned().collect())
     }

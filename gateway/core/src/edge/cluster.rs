@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use proto::format::Format;
-use proto::id::{ClusterUuid, NodeId};
+use proto::id::{ClusterUuid, NodeId, NodeRef};
 use proto::message::{NodeBeat, Request};
 use proto::namespace::Namespaces;
 use proto::shard::MapUpdate;
@@ -50,9 +50,23 @@ impl Cluster {
         self.format = self.format.max(beat.format);
         self.compare_map(now, &beat.from.id, beat.map_version, effects);
         // A node that replays its log passes through the earlier formats, which lack keys.
-        if beat.format == self.format && self.tables.beat(now, &beat.from.id, beat.namespaces) {
+        if beat.format == self.format && self.tables.beat(now, &beat.from, beat.namespaces) {
             effects.push(self.map_request(&beat.from.id));
         }
+    }
+
+    /// Whether the namespaces of a node are known. If not, it is asked for them.
+    pub(super) fn knows_table(
+        &mut self,
+        now: Timestamp,
+        node: &NodeRef,
+        effects: &mut Vec<Effect>,
+    ) -> bool {
+        let lacks = self.tables.lacks(node);
+        if lacks && self.tables.asks(now, &node.id) {
+            effects.push(self.map_request(&node.id));
+        }
+        !lacks
     }
 
     /// A node has this version of the map. Requests the changes if it is newer.

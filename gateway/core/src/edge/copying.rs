@@ -9,7 +9,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proto::channel::ChannelKey;
-use proto::message::{CopyStandings, KnownStandings, Request, StandingChanges};
+use proto::format::Format;
+use proto::id::NodeId;
+use proto::message::{
+    CopyStandings, KnownStandings, RenewLeases, RenewedLeases, Request, ShardSet, StandingChanges,
+};
 use proto::shard::{Fence, ShardId, Sharding};
 use proto::standing::{self, LEASE};
 use proto::time::{Timestamp, UnixTime};
@@ -122,15 +126,55 @@ impl Copying {
         self.next_end = leased.map(|shard| shard.until).min();
     }
 
-    /// Renews the leases that are due.
-    pub(super) fn tick(&mut self, now: Timestamp, owners: &Owners, effects: &mut Vec<Effect>) {
+    /// Renews the leases that are due. From format 4 on, one request renews all leases of an owner. A
+    /// shard that it has left out is asked by itself.
+    pub(super) fn tick(
+        &mut self,
+        now: Timestamp,
+        format: Format,
+        owners: &Owners,
+        effects: &mut Vec<Effect>,
+    ) {
         if !self.is_on() || self.next_round.is_some_and(|at| now < at) {
             return;
         }
         self.next_round = Some(now + ROUND);
-        for (route, shard) in owners.iter().zip(&self.snapshot.shards) {
-            if shard.until.since(now) <= LEASE.saturating_sub(RENEW_AFTER) {
+        let mut together = BTreeMap::<&NodeId, (ShardSet, bool)>::new();
+        for ((route, shard), progress) in owners.iter().zip(&self.snapshot.shards).zip(&self.shards)
+        {
+            let age = LEASE.saturating_sub(shard.until.since(now));
+            let is_copied = progress.copied.is_some_and(|(of, _)| of == route.fence);
+            if format >= Format::Four && is_copied && age < RENEW_AFTER + ROUND * 3 / 2 {
+                let (shards, is_due) = together.entry(&route.owner.id).or_default();
+                shards.insert(route.shard);
+                *is_due |= age + ROUND / 2 >= RENEW_AFTER;
+            } else if age >= RENEW_AFTER {
                 self.ask(now, route, effects);
+            }
+        }
+        for (node, (shards, _)) in together.into_iter().filter(|(_, (_, is_due))| *is_due) {
+            let asked_at = now.0;
+            effects.push(Effect::Request {
+                node: node.clone(),
+                request: Request::Renew(RenewLeases { shards, asked_at }),
+            });
+        }
+    }
+
+    /// Takes renewed leases, if all copies are of the owners that have granted them.
+    pub(super) fn renewed(&mut self, now: Timestamp, renewed: &RenewedLeases) {
+        let asked_at = Timestamp(renewed.asked_at);
+        let copied = renewed.shards.iter().filter_map(|shard| {
+            let (fence, _) = self.shards.get(usize::from(shard.0))?.copied?;
+            Some((shard, fence))
+        });
+        let copied = Vec::from_iter(copied);
+        if asked_at <= now
+            && Some(asked_at) >= self.valid_from
+            && RenewedLeases::of(renewed.asked_at, copied.iter().copied()) == *renewed
+        {
+            for (shard, fence) in copied {
+                self.renew(now, usize::from(shard.0), fence, asked_at + LEASE);
             }
         }
     }

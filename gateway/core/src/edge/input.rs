@@ -166,3 +166,16 @@ pub struct WorkerCount {
     /// Whether they get the number at all gateways.
     pub needs_sum: bool,
 }
+
+impl Input {
+    /// The channel in which a client continues from a cursor.
+    pub(super) fn resumed(&self) -> Option<&ChannelKey> {
+        match self {
+            Self::Resume { key, .. } => Some(key),
+            Self::Follow { key, cursor, .. }
+            | Self::Enter { key, cursor, .. }
+            | Self::Attend { key, cursor, .. } => cursor.and(Some(key)),
+            _ => None,
+        }
+    }
+}

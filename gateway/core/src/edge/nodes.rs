@@ -41,6 +41,8 @@ struct Node {
     /// Whether a beat of it has arrived. Only then it is greeted.
     sends_beats: bool,
     at: Timestamp,
+    /// When what was lost in its last silence has been repaired.
+    steady_from: Timestamp,
     /// When its last batch or beat arrived.
     signed_at: Timestamp,
     is_silent: bool,
@@ -61,6 +63,7 @@ impl Node {
             incarnation,
             sends_beats: false,
             at: now,
+            steady_from: now,
             signed_at: now,
             is_silent: false,
             forget_at: now,
@@ -95,7 +98,9 @@ impl Nodes {
             let before = std::mem::replace(node, next);
             self.adrift.extend(before.incoming.into_waiting());
         }
-        node.at = now;
+        if now.since(std::mem::replace(&mut node.at, now)) >= SILENT {
+            node.steady_from = now + SILENT;
+        }
         Some(&mut node.incoming)
     }
 
@@ -138,6 +143,13 @@ impl Nodes {
 
     pub(super) fn is_silent(&self, node: &NodeId) -> bool {
         self.heard.get(node).is_some_and(|heard| heard.is_silent)
+    }
+
+    /// Whether a node is silent, or has just ended a silence. It does not wait for a tick, which a
+    /// gateway that was frozen may handle after its clients.
+    pub(super) fn may_have_news(&self, now: Timestamp, node: &NodeId) -> bool {
+        let heard = self.heard.get(node);
+        heard.is_some_and(|heard| now.since(heard.at) >= SILENT || now < heard.steady_from)
     }
 
     /// The number of silent nodes.

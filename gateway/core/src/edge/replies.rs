@@ -19,6 +19,7 @@ use super::following::Following;
 use super::passes::Kind;
 use super::presence::MemberKey;
 use super::{Edge, Effect};
+use crate::attachment::Attachment;
 use crate::branches;
 use crate::step::Step;
 use crate::uplink::{Settled, Ticket};
@@ -60,7 +61,7 @@ impl Edge {
                 Reply::Map { update, namespaces } => {
                     self.map(now, Some(from), &update, effects);
                     if update.cluster == self.cluster.uuid {
-                        self.cluster.tables.receive(&from.id, namespaces);
+                        self.cluster.tables.receive(from, namespaces);
                     }
                 }
                 Reply::Restate { shard, fence } => self.restate(now, shard, fence, effects),
@@ -84,6 +85,7 @@ impl Edge {
                 }
                 Reply::Queried { id, result } => self.queried(now, from, id, result, effects),
                 Reply::Standings(changes) => self.standing_changes(now, from, changes, effects),
+                Reply::Renewed(renewed) => self.copying.renewed(now, &renewed),
                 Reply::Unrepairable { below, link } => {
                     self.unrepairable(now, &from.id, link, below, effects)
                 }
@@ -336,6 +338,15 @@ impl Edge {
         match result {
             Ok(joined) if joined.fence < self.owners[channel.shard].floor => {}
             Ok(joined) => {
+                let attachment = self.channels.get(channel.shard, &channel.key);
+                if attachment.is_some_and(Attachment::has_cursors)
+                    && !self.cluster.knows_table(now, from, effects)
+                {
+                    let Following {
+                        mut context, joins, ..
+                    } = self.following(now, effects);
+                    return joins.repeat_after(&mut context, version, SOON);
+                }
                 if let MissedPublications::Publications(publications) = &joined.missed
                     && !branches::is_contiguous(publications)
                 {
@@ -383,6 +394,14 @@ impl Edge {
             return;
         };
         match result {
+            Ok(QueryAnswer::History(_)) if !self.cluster.knows_table(now, from, effects) => {
+                let Following {
+                    mut context,
+                    queries,
+                    ..
+                } = self.following(now, effects);
+                queries.repeat_after(&mut context, id, SOON);
+            }
             Ok(answer) if answer.fence() >= self.owners[shard].floor => {
                 let subject = self.queries.end(id).expect("the query is unanswered");
                 if self.owners.hear(shard, from, answer.fence()) {
@@ -408,6 +427,7 @@ impl Edge {
             Err(Refusal::Overloaded) if *from == self.owners[shard].owner => {
                 effects.extend(self.queries.refuse(id, ErrorCode::Overloaded));
             }
+            Err(Refusal::DiskFull) => effects.extend(self.queries.refuse(id, ErrorCode::DiskFull)),
             // The timer repeats the query.
             Ok(_) | Err(_) => {}
         }

@@ -3,12 +3,15 @@
 //! A beat has the digest of its node's table, and the reply to a request for the map has the table.
 //! A node keeps its last table until its next one is known, and for a while after its last beat. Only
 //! time in which other nodes are heard counts, so neither a restart nor a lost bus relaxes a rule.
+//!
+//! A node gets another table only by a restart. So no client is sent history from an incarnation
+//! whose table is not known yet.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use proto::id::NodeId;
+use proto::id::{Incarnation, NodeId, NodeRef};
 use proto::namespace::Namespaces;
 use proto::rules::RuleBook;
 use proto::time::Timestamp;
@@ -38,6 +41,8 @@ pub(super) struct Tables {
 struct Holder {
     /// The digest of its table in force.
     known: Option<u64>,
+    /// The incarnation that is known to have this table.
+    confirmed: Option<Incarnation>,
     /// The digest in its last beat.
     announced: u64,
     /// In the time of [`Tables::hearing`].
@@ -75,12 +80,12 @@ impl Tables {
     }
 
     /// Takes the digest in the beat of a node. Returns whether to ask it for its table.
-    pub(super) fn beat(&mut self, now: Timestamp, node: &NodeId, digest: u64) -> bool {
+    pub(super) fn beat(&mut self, now: Timestamp, from: &NodeRef, digest: u64) -> bool {
         let (hearing, last) = &mut self.hearing;
         *hearing += last
             .replace(now)
             .map_or(Duration::ZERO, |at| now.since(at).min(PAUSE_MAX));
-        let (hearing, node) = (*hearing, Some(node.clone()));
+        let (hearing, node) = (*hearing, Some(from.id.clone()));
         if self.nodes.len() >= NODES_MAX && !self.nodes.contains_key(&node) {
             return false;
         }
@@ -93,6 +98,7 @@ impl Tables {
         let was = holder.known;
         (holder.announced, holder.heard_at) = (digest, hearing);
         holder.known = is_known.then_some(digest).or(was);
+        holder.confirmed = is_known.then_some(from.incarnation);
         holder.asked_at = asks.then_some(now).or(holder.asked_at);
         let (known, count) = (holder.known, self.nodes.len());
         // A silent node stays while no other has a table.
@@ -109,17 +115,37 @@ impl Tables {
     }
 
     /// Takes the table in the reply of a node.
-    pub(super) fn receive(&mut self, node: &NodeId, table: Namespaces) {
-        let node = Some(node.clone());
+    pub(super) fn receive(&mut self, from: &NodeRef, table: Namespaces) {
+        let node = Some(from.id.clone());
         let present = self
             .nodes
             .get(&node)
             .and_then(|holder| self.tables.get(&holder.known?));
         // A reply from before the upgrade can be late.
         let is_late = !table.is_whole() && present.is_some_and(|present| present.is_whole());
-        if !is_late && self.nodes.contains_key(&node) {
+        if let Some(holder) = self.nodes.get_mut(&node).filter(|_| !is_late) {
+            holder.confirmed = Some(from.incarnation);
             self.insert(node, table);
         }
+    }
+
+    /// Whether the table of an incarnation may be missing from the book. Until the first beat, the
+    /// first table stands for all nodes.
+    pub(super) fn lacks(&self, node: &NodeRef) -> bool {
+        let holder = self.nodes.get(&Some(node.id.clone()));
+        self.hearing.1.is_some() && holder.is_none_or(|it| it.confirmed < Some(node.incarnation))
+    }
+
+    /// Returns whether to ask a node for its table now, without waiting for its beat.
+    pub(super) fn asks(&mut self, now: Timestamp, node: &NodeId) -> bool {
+        if self.nodes.len() >= NODES_MAX {
+            return false;
+        }
+        let holder = self.nodes.entry(Some(node.clone())).or_default();
+        holder.heard_at = self.hearing.0;
+        let is_due = holder.asked_at.is_none_or(|at| now.since(at) >= RETRY);
+        holder.asked_at = is_due.then_some(now).or(holder.asked_at);
+        is_due
     }
 
     fn insert(&mut self, node: Option<NodeId>, table: Namespaces) {
@@ -194,7 +220,10 @@ mod tests {
     }
 
     fn beat(tables: &mut Tables, second: u64, node: usize, closes: bool, is_answered: bool) {
-        let node = format!("n{node}").parse().unwrap();
+        let node = NodeRef {
+            id: format!("n{node}").parse().unwrap(),
+            incarnation: Incarnation(1),
+        };
         if tables.beat(
             Timestamp(second * 1_000),
             &node,

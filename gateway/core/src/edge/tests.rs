@@ -34,6 +34,8 @@ mod continuity;
 mod counting;
 mod crowd;
 mod format;
+mod hidden;
+mod leases;
 mod links;
 mod living;
 mod members;

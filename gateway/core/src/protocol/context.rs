@@ -236,6 +236,18 @@ impl Context<'_> {
         self.writes.has_queued = true;
     }
 
+    /// Queues a ping or a pong. It is written during a suspension too, so it must say nothing about
+    /// any channel.
+    pub fn send_keepalive(&mut self, bytes: Bytes) {
+        self.output.push_keepalive(bytes, self.now);
+        self.writes.has_queued = true;
+    }
+
+    /// Whether all output except keep-alives waits, because the standing of the user is not known.
+    pub fn is_suspended(&self) -> bool {
+        self.output.is_suspended()
+    }
+
     /// Queues the answer to a request. It can be long, and does not count as slow reading.
     pub fn send_answer(&mut self, bytes: Bytes) {
         self.writes.answered += bytes.len();

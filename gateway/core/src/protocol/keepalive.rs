@@ -37,7 +37,7 @@ impl Keepalive {
         }
         if is_silent || self.until_probe(&activity).is_zero() {
             self.probed_at = Some(activity.now);
-            context.send(Bytes::from_static(PING));
+            context.send_keepalive(Bytes::from_static(PING));
         }
         if is_silent {
             self.pinged_at = Some(activity.now);

@@ -34,6 +34,12 @@ pub trait Session: fmt::Debug + Send {
         None
     }
 
+    /// Whether a frame has only a ping or a pong. [`receive`](Self::receive) then gets it during a
+    /// suspension too, even while the session [waits](Self::is_waiting).
+    fn is_keepalive(&self, _frame: Frame<'_>) -> bool {
+        false
+    }
+
     /// Whether the next command must wait for a notice. The worker holds the client's input until then,
     /// beginning with what [`receive`](Self::receive) has returned.
     fn is_waiting(&self) -> bool {

@@ -23,6 +23,8 @@ pub(super) struct Jwt<'a> {
     /// Whether it names the app as its signer.
     pub(super) is_own: bool,
     pub(super) claims: Members,
+    /// Whether only its [basic claims](BasicClaims) are read, so that it seems to have no user.
+    pub(super) is_basic: bool,
     signed: &'a [u8],
     signature: Vec<u8>,
 }
@@ -78,14 +80,15 @@ impl<'a> Jwt<'a> {
                 return Err(Error::Malformed("needs an extension (crit)"));
             }
         }
-        let claims = match serde_json::from_slice(&claims) {
-            Err(_) if is_own => BasicClaims::members(&claims),
-            members => members,
+        let (claims, is_basic) = match serde_json::from_slice(&claims) {
+            Err(_) if is_own => (BasicClaims::members(&claims), true),
+            members => (members, false),
         };
         Ok(Self {
             algorithm: alg,
             key_id: kid,
             is_own,
+            is_basic,
             claims: claims.map_err(|_| {
                 Error::Malformed("has claims that are no JSON object, or has a claim twice")
             })?,

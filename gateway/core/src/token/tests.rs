@@ -342,3 +342,16 @@ proptest! {
         prop_assert!(verify(&app(), &changed, NOW).is_err());
     }
 }
+
+#[test]
+fn only_a_revocable_app_refuses_a_token_whose_user_a_repeated_claim_hides() {
+    let claims = r#"{"exp":1001,"iat":1000,"sub":"ann","subscribe":["*"],"x":1,"x":2}"#;
+    let token = signed(r#"{"alg":"HS256","kid":"key"}"#, claims);
+    assert!(verify(&app(), &token, NOW).is_ok());
+    let revocable = App {
+        revocable_for: Some(Duration::from_secs(600)),
+        ..app()
+    };
+    let refused = verify(&revocable, &token, NOW).unwrap_err();
+    assert!(refused.to_string().contains("a claim twice"), "{refused}");
+}

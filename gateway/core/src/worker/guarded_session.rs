@@ -13,7 +13,7 @@ use bytes::Bytes;
 use proto::channel::ChannelName;
 use proto::time::Timestamp;
 
-use crate::protocol::{Activity, Close, Context, Farewell, Opaque, Profile, Session};
+use crate::protocol::{Activity, Close, Context, Farewell, Frame, Opaque, Profile, Session};
 
 /// The close code of WebSockets for an error of the server.
 const INTERNAL_ERROR: u16 = 1011;
@@ -93,6 +93,10 @@ impl GuardedSession {
 
     pub(super) fn withholds(&self, channel: &ChannelName) -> bool {
         self.ask(|session| session.withholds(channel)) == Some(true)
+    }
+
+    pub(super) fn is_keepalive(&self, frame: Frame<'_>) -> bool {
+        self.ask(|session| session.is_keepalive(frame)) == Some(true)
     }
 
     pub(super) fn is_waiting(&self) -> bool {

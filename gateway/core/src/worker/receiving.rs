@@ -16,6 +16,9 @@ use crate::protocol::{Close, CloseReason, Frame, Notice, RefusedRequest};
 use crate::websocket::{Compressed, Event, Inflated, Message};
 use crate::workers::ConnectionIndex;
 
+/// No ping or pong of a protocol is longer, with or without compression.
+const KEEPALIVE_BYTES_MAX: usize = 128;
+
 /// Reads from one client.
 pub(super) struct Reader<'a, S> {
     pub(super) clients: &'a mut Clients<S>,
@@ -32,12 +35,16 @@ impl<S: io::Write> Reader<'_, S> {
         }
         // The client of a stream sends nothing after its request.
         let client = self.clients.get_mut(self.index);
-        let Some(websocket) = client.and_then(|client| client.websocket.as_mut()) else {
+        let parts = client.and_then(|it| Some((it.websocket.as_mut()?, &mut it.output)));
+        let Some((websocket, output)) = parts else {
             return (Vec::new(), None);
         };
         let (mut messages, mut answers) = (Vec::new(), Vec::new());
         let result = websocket.feed(bytes, &mut answers, |message| messages.push(message));
-        self.clients.send(self.index, answers.into());
+        if !answers.is_empty() {
+            output.push_keepalive(answers.into(), now);
+            self.clients.mark_dirty(self.index);
+        }
         if result.is_err() && self.clients.connection(self.index).is_none() {
             // It goes on sending after its end, and receives no further answer.
             self.clients.remove(self.index, CLIENT_CLOSED);
@@ -48,7 +55,10 @@ impl<S: io::Write> Reader<'_, S> {
     /// The message in an event, if it is for the session now.
     pub(super) fn accept(&mut self, event: Event) -> Option<Message> {
         match event {
-            Event::Compressed(message) if self.has_held() || self.must_wait() => {
+            Event::Compressed(message)
+                if (self.has_held() || self.must_wait())
+                    && !(self.is_suspended() && message.bytes() <= KEEPALIVE_BYTES_MAX) =>
+            {
                 self.clients
                     .hold(self.index, HeldInput::Compressed(message));
                 None
@@ -98,7 +108,7 @@ impl<S: io::Write> Reader<'_, S> {
     /// Passes the first command of a frame to the session, and returns the rest. A frame that has to wait
     /// is held.
     pub(super) fn command<'f>(&mut self, frame: Frame<'f>) -> Option<Frame<'f>> {
-        if !self.has_held() && !self.must_wait() {
+        if !self.has_held() && !self.must_wait() || self.passes_suspension(frame) {
             return self.pass(frame);
         }
         let message = match frame {
@@ -145,6 +155,18 @@ impl<S: io::Write> Reader<'_, S> {
         }
         self.clients.review_account(self.index);
         Some(())
+    }
+
+    fn is_suspended(&self) -> bool {
+        let client = self.clients.get(self.index);
+        client.is_some_and(|client| client.output.is_suspended())
+    }
+
+    /// Whether a frame is a keep-alive of a suspended client. It overtakes the commands that wait.
+    fn passes_suspension(&mut self, frame: Frame<'_>) -> bool {
+        self.is_suspended()
+            && frame.bytes().len() <= KEEPALIVE_BYTES_MAX
+            && (self.clients.open_mut(self.index)).is_some_and(|it| it.session.is_keepalive(frame))
     }
 
     fn has_held(&mut self) -> bool {

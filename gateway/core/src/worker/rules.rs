@@ -11,7 +11,8 @@ use super::clients::Clients;
 use crate::protocol::{Close, CloseReason};
 
 /// Later decisions use the new rules. A member has entered its channel as a listed or a counted one, so
-/// it connects again, in its turn, if that has changed.
+/// it connects again, in its turn, if that has changed. A subscription that waits for history which is
+/// hidden now cannot wait for its turn.
 pub(super) fn replace<S: io::Write>(
     clients: &mut Clients<S>,
     channels: &mut Channels,
@@ -28,6 +29,14 @@ pub(super) fn replace<S: io::Write>(
     for index in Vec::from_iter(members) {
         let message = "the setting presence of a channel has changed; connect again";
         clients.close_in_turn(index, Close::new(CloseReason::GoingAway, message));
+    }
+    let is_hidden = |(key, _): (&ChannelKey, bool)| book.hides_more_than(&old, key);
+    let hub = &channels.hub;
+    let waiting = (clients.staying())
+        .filter(|index| hub.is_pending(*index) && hub.channels_of(*index).any(is_hidden));
+    for index in Vec::from_iter(waiting) {
+        let message = "the setting client_history of a channel has changed; connect again";
+        clients.close(index, &Close::new(CloseReason::GoingAway, message));
     }
     clients.config.book = book;
 }

@@ -73,7 +73,7 @@ impl<S: io::Write> Writer<'_, S> {
         let Some(client) = self.clients.get_mut(index) else {
             return;
         };
-        if client.output.is_suspended {
+        if client.output.is_suspended() {
             if client.output.outbox.excess() > max {
                 self.clients.close(index, &Close::standing_unknown());
             }

@@ -20,6 +20,8 @@ pub struct Agreed {
     pub gone: Arc<Gone>,
     /// The format in which the node writes.
     pub format: Format,
+    /// See [`Cluster::has_revocations`]. `None`: there is no cluster, or its format does not record it.
+    pub has_revocations: Option<bool>,
 }
 
 /// The standbys of a shard, for its owner.
@@ -53,6 +55,7 @@ impl Agreed {
             shards: Vec::new(),
             gone: Arc::default(),
             format: Format::One,
+            has_revocations: None,
         }
     }
 
@@ -77,7 +80,13 @@ impl Agreed {
             shards: cluster.rows().iter().map(shard).collect(),
             gone: Arc::clone(cluster.gone()),
             format: cluster.format(),
+            has_revocations: (cluster.format() >= Format::Four).then_some(cluster.has_revocations),
         }
+    }
+
+    /// Whether a revocation has yet to propose [`super::Command::KeepLogs`].
+    pub fn are_logs_ignored(&self) -> bool {
+        self.has_revocations == Some(false)
     }
 
     /// The fence of a shard, if this node is its owner.

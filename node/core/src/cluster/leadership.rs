@@ -288,7 +288,7 @@ impl Leadership {
         let limits = WaitLimits::new(
             self.settings.disk_wait,
             self.settings.has_durable,
-            has_webhooks,
+            has_webhooks || cluster.has_revocations,
         );
         let seen = NodeObservations {
             out: &out,

@@ -1,5 +1,6 @@
 //! A standby confirms records only when they are on its disk. The rest of an echo leaves at
-//! once, so that a slow disk does not end the owner's lease.
+//! once, so that a slow disk does not end the owner's lease. Without durable channels,
+//! only the reports about syncs wait.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -12,6 +13,9 @@ use crate::serving::pairs::Echo;
 /// If no sync is completed for this long, or for twice the duration of the last one, the standby
 /// reports its copies as lost, and owners go on without it.
 const PATIENCE_MIN: Duration = Duration::from_secs(2);
+
+/// After this time, a sync that an owner has asked for is reported as failed.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The last completed sync of the log.
 #[derive(Debug, Clone, Copy)]
@@ -31,6 +35,8 @@ pub struct Confirmations {
     latest: BTreeMap<ShardId, u64>,
     /// Confirmations, each with the write for which it waits, and since when.
     held: VecDeque<(u64, Timestamp, Echo)>,
+    /// The same for reports about syncs.
+    reports: VecDeque<(u64, Timestamp, Echo)>,
     is_stalled: bool,
 }
 
@@ -40,6 +46,20 @@ impl Confirmations {
         self.written += 1;
         self.latest.insert(shard, self.written);
         self.written
+    }
+
+    /// Takes the reports about syncs out of an echo. Returns the number of the write for which they wait.
+    pub fn hold_reports(&mut self, now: Timestamp, echo: &mut Echo) -> Option<u64> {
+        if echo.synced.is_empty() {
+            return None;
+        }
+        self.written += 1;
+        let later = Echo {
+            synced: std::mem::take(&mut echo.synced),
+            ..later(echo)
+        };
+        self.reports.push_back((self.written, now, later));
+        Some(self.written)
     }
 
     /// Takes the confirmations out of an echo that have to wait.
@@ -54,19 +74,16 @@ impl Confirmations {
             .extract_if(.., |confirmation| waits(confirmation.shard))
             .collect();
         if !confirmed.is_empty() {
-            // Without a time, so that it extends no lease, even on a later stream.
             let later = Echo {
-                sent_at: 0,
                 confirmed,
-                lost: Vec::new(),
-                ..echo.clone()
+                ..later(echo)
             };
             self.held.push_back((self.written, now, later));
         }
     }
 
-    /// All writes up to this one are on disk. Returns the echoes to send.
-    pub fn synced(&mut self, number: u64) -> Vec<Echo> {
+    /// All writes up to this one are on disk, unless some were left out. Returns the echoes to send.
+    pub fn synced(&mut self, number: u64, is_written: bool) -> Vec<Echo> {
         assert!(
             (self.synced..=self.written).contains(&number),
             "write {number} is synced after {}, of {}",
@@ -75,11 +92,26 @@ impl Confirmations {
         );
         (self.synced, self.is_stalled) = (number, false);
         let due = self.held.partition_point(|(write, ..)| *write <= number);
-        self.held.drain(..due).map(|(.., echo)| echo).collect()
+        let mut echoes = Vec::from_iter(self.held.drain(..due).map(|(.., echo)| echo));
+        let due = self.reports.partition_point(|(write, ..)| *write <= number);
+        echoes.extend(self.report(due, is_written));
+        echoes
+    }
+
+    fn report(&mut self, count: usize, is_written: bool) -> impl Iterator<Item = Echo> {
+        self.reports.drain(..count).map(move |(.., mut echo)| {
+            for report in &mut echo.synced {
+                report.is_written = is_written;
+            }
+            echo
+        })
     }
 
     /// Gives up if the disk does not answer. Returns the echoes to send.
     pub fn tick(&mut self, now: Timestamp, last: LastSync) -> Vec<Echo> {
+        let late =
+            (self.reports).partition_point(|(_, since, _)| now.since(*since) >= SYNC_TIMEOUT);
+        let mut echoes = Vec::from_iter(self.report(late, false));
         let patience = PATIENCE_MIN.max(2 * last.duration);
         let waited = |since: Timestamp| now.since(since.max(last.ended_at));
         if self
@@ -87,7 +119,7 @@ impl Confirmations {
             .front()
             .is_none_or(|(_, since, _)| waited(*since) < patience)
         {
-            return Vec::new();
+            return echoes;
         }
         self.is_stalled = true;
         let lose = |(.., mut echo): (u64, Timestamp, Echo)| {
@@ -98,12 +130,24 @@ impl Confirmations {
                 .collect();
             echo
         };
-        self.held.drain(..).map(lose).collect()
+        echoes.extend(self.held.drain(..).map(lose));
+        echoes
     }
 
     /// Whether the disk has not answered since the standby gave up.
     pub fn is_stalled(&self) -> bool {
         self.is_stalled
+    }
+}
+
+/// An empty echo for later. It has no time, so that it extends no lease, even on a later stream.
+fn later(echo: &Echo) -> Echo {
+    Echo {
+        sent_at: 0,
+        confirmed: Vec::new(),
+        lost: Vec::new(),
+        synced: Vec::new(),
+        ..echo.clone()
     }
 }
 
@@ -113,7 +157,7 @@ mod tests {
     use proto::shard::Fence;
 
     use super::*;
-    use crate::serving::pairs::Confirmation;
+    use crate::serving::pairs::{Confirmation, SyncReport};
 
     fn echo(shards: &[u16]) -> Echo {
         let node = NodeRef {
@@ -133,6 +177,7 @@ mod tests {
             refused: Vec::new(),
             confirmed: shards.iter().map(confirm).collect(),
             lost: Vec::new(),
+            synced: Vec::new(),
             refused_apps: crate::budget::Refused::None,
         }
     }
@@ -160,13 +205,49 @@ mod tests {
         let mut at_once = echo(&[1, 2]);
         held.hold(Timestamp(0), &mut at_once);
         assert_eq!(at_once, echo(&[2]));
-        assert_eq!(held.synced(first), []);
+        assert_eq!(held.synced(first, true), []);
         assert_eq!(
-            held.synced(second),
+            held.synced(second, true),
             [Echo {
                 sent_at: 0,
                 ..echo(&[1])
             }]
+        );
+    }
+
+    #[test]
+    fn a_report_waits_for_the_disk_and_holds_no_confirmation() {
+        let report = |is_written| SyncReport {
+            shard: ShardId(1),
+            fence: Fence(3),
+            fill: 1,
+            number: 2,
+            is_written,
+        };
+        let mut held = Confirmations::default();
+        let ask = |held: &mut Confirmations| {
+            let mut at_once = Echo {
+                synced: vec![report(true)],
+                ..echo(&[1])
+            };
+            let write = held.hold_reports(Timestamp(0), &mut at_once).unwrap();
+            held.hold(Timestamp(0), &mut at_once);
+            assert_eq!(at_once, echo(&[1]));
+            write
+        };
+        for is_written in [true, false] {
+            let write = ask(&mut held);
+            assert_eq!(
+                held.synced(write, is_written)[0].synced,
+                [report(is_written)]
+            );
+        }
+        ask(&mut held);
+        assert_eq!(held.tick(Timestamp(4_999), sync(0, 1)), []);
+        let late = held.tick(Timestamp(5_000), sync(0, 1));
+        assert_eq!(
+            (&late[0].synced[..], &late[0].lost[..]),
+            (&[report(false)][..], &[][..])
         );
     }
 
@@ -186,7 +267,7 @@ mod tests {
             }]
         );
         assert!(held.is_stalled());
-        assert_eq!(held.synced(write), []);
+        assert_eq!(held.synced(write, true), []);
         assert!(!held.is_stalled());
     }
 }

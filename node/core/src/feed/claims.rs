@@ -72,6 +72,7 @@ impl Feed {
         if let Some((count, earlier)) = channel.before_claim.take().zip(earlier) {
             held.splice(..count, earlier);
         }
+        self.mark_start(name, fed);
         held.into_iter()
             .for_each(|message| self.receive(name, message, fed));
         self.announce(name, fed);

@@ -3,6 +3,9 @@
 //!
 //! A gap is *owed* until the node listens to the channel again. A client that reloaded earlier
 //! would miss the messages after its reload.
+//!
+//! A gateway that is away during a failed hand-over may return only after the shard has moved again. So
+//! the place where the node began to listen is [marked](FeedEvent::Start) in the channel itself.
 
 use std::collections::BTreeMap;
 use std::mem::take;
@@ -10,7 +13,7 @@ use std::mem::take;
 use proto::position::Offset;
 use proto::time::Timestamp;
 
-use super::{Channel, Demand, Feed, FeedItem};
+use super::{Channel, Demand, Feed, FeedEvent, FeedItem};
 
 /// Why a channel has a gap.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -57,16 +60,22 @@ pub(super) struct Coverage {
     /// The offset at which the node began to listen. `None`: it has what came before, too, or a gap
     /// has been announced since.
     began_at: Option<Offset>,
+    /// Whether a later owner could take `began_at` for a place without loss.
+    needs_mark: bool,
+    /// Whether a gateway has returned from before a mark. No answer makes up for that.
+    is_broken: bool,
     is_released: bool,
     /// Another node has claimed the channel before this one knew that it had lost the shard.
     pub(super) is_taken: bool,
 }
 
 impl Coverage {
-    pub(super) fn new(now: Timestamp, demand: &Demand) -> Self {
+    pub(super) fn new(now: Timestamp, demand: &Demand, is_claimed: bool) -> Self {
         Self {
             asked_at: Some(now),
             began_at: Some(demand.head),
+            needs_mark: is_claimed && !demand.is_new_epoch,
+            is_broken: false,
             is_released: demand.is_released,
             is_taken: false,
         }
@@ -119,8 +128,9 @@ impl Gaps {
     fn announce(&mut self, name: &str, channel: &mut Channel, fed: &mut Vec<FeedItem>) {
         if let Some(cause) = self.owed.remove(name) {
             *self.announced.entry(cause).or_default() += 1;
-            channel.coverage.began_at = None;
-            fed.push(channel.fed(None));
+            let coverage = &mut channel.coverage;
+            (coverage.began_at, coverage.needs_mark, coverage.is_broken) = (None, false, false);
+            fed.push(channel.fed(FeedEvent::Gap));
         }
     }
 }
@@ -149,6 +159,7 @@ impl Feed {
         channel.is_some_and(|it| {
             it.connection == self.connection
                 && !it.coverage.is_taken
+                && !it.coverage.needs_mark
                 && self.released.contains(&it.shard)
         })
     }
@@ -164,16 +175,25 @@ impl Feed {
     }
 
     /// A gateway may continue from an offset.
-    pub(super) fn resume(&mut self, name: &str, offset: Option<Offset>) {
-        let began_at = self
-            .channels
-            .get(name)
-            .and_then(|channel| channel.coverage.began_at);
-        if offset
-            .zip(began_at)
-            .is_some_and(|(offset, began_at)| offset <= began_at)
-        {
+    pub(super) fn resume(&mut self, name: &str, demand: &Demand) {
+        let Some(Channel { coverage, .. }) = self.channels.get_mut(name) else {
+            return;
+        };
+        coverage.is_broken |= demand.is_before_start;
+        let offsets = demand.resumes.zip(coverage.began_at);
+        if demand.is_before_start || offsets.is_some_and(|(offset, began_at)| offset <= began_at) {
             self.owe_gap(name, Cause::Owner);
+        }
+    }
+
+    /// A claim has ended. Marks the beginning of this node's messages, unless they continue earlier
+    /// ones, or a gap follows anyway.
+    pub(super) fn mark_start(&mut self, name: &str, fed: &mut Vec<FeedItem>) {
+        if let Some(channel) = self.channels.get_mut(name)
+            && !self.gaps.is_owed(name)
+            && take(&mut channel.coverage.needs_mark)
+        {
+            fed.push(channel.fed(FeedEvent::Start));
         }
     }
 
@@ -183,8 +203,8 @@ impl Feed {
             && channel.before_claim.is_some()
             && channel.coverage.is_released
         {
-            channel.coverage.began_at = None;
-            if self.gaps.owed.get(name) == Some(&Cause::Owner) {
+            (channel.coverage.began_at, channel.coverage.needs_mark) = (None, false);
+            if self.gaps.owed.get(name) == Some(&Cause::Owner) && !channel.coverage.is_broken {
                 self.gaps.forget(name);
             }
         }

@@ -35,6 +35,8 @@ fn followed(timeline: &str) -> Demand {
         is_followed: true,
         head: Offset(7),
         resumes: None,
+        is_before_start: false,
+        is_new_epoch: false,
         is_released: true,
     }
 }
@@ -60,10 +62,14 @@ fn run(feed: &mut Feed, inputs: impl IntoIterator<Item = Input>) -> Vec<FeedItem
     fed
 }
 
-/// The payloads, with `_` for a gap.
+/// The payloads, with `_` for a gap and `|` for a start.
 fn numbers(fed: Vec<FeedItem>) -> String {
     fed.iter()
-        .map(|fed| fed.message.as_ref().map_or("_", |message| &message.payload))
+        .map(|fed| match &fed.event {
+            FeedEvent::Message(message) => &*message.payload,
+            FeedEvent::Gap => "_",
+            FeedEvent::Start => "|",
+        })
         .collect()
 }
 
@@ -163,13 +169,13 @@ fn an_owner_that_has_released_no_other_hands_nothing_over() {
 fn a_dead_owner_is_not_awaited_and_a_silent_one_not_for_long() {
     assert_eq!(
         numbers(run(&mut claiming(demand("1")).0, [Input::Claimed(1)])),
-        "34"
+        "|34"
     );
     let (mut new, _) = claiming(demand("1"));
     let mut fed = run(&mut new, [Input::Claimed(2)]);
     assert_eq!(fed, []);
     new.handle(NOW + PATIENCE, Input::Tick, &mut fed);
-    assert_eq!(numbers(fed), "34");
+    assert_eq!(numbers(fed), "|34");
 }
 
 #[test]

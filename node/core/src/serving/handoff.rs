@@ -6,7 +6,7 @@
 //!            or the map names it           confirmed everything
 //!   Stopped ─────────────────────▶ Handing ────────────────────▶ Done
 //!      │                            │  ▲ │                        ▲
-//!      │                            └──┘ │ no standby, or 1 s     │
+//!      │                            └──┘ │ no standby, or 2 s     │
 //!      └────────────────────────────────┴────────────────────────┘
 //! ```
 //!
@@ -17,9 +17,11 @@
 //!
 //! Both standbys, the next owner and the one that stays, continue to confirm what
 //! they were sent. When both have confirmed everything, their copies are equal,
-//! and the next owner receives a [`Record::Release`]. No guarantee depends on it:
-//! a next owner that is not released waits until the leases have expired, and sends
-//! a standby the whole shard.
+//! and the next owner receives a [`Record::Release`]. A next owner that is not released waits
+//! until the leases have expired, and sends a standby the whole shard.
+//!
+//! The channels that are not replicated travel with the release if that can leave at once. Otherwise
+//! they go ahead, because confirmations can wait for a slow disk.
 //!
 //! The release takes the path of messages to gateways, so nothing of the old owner can follow it.
 //! The two standbys could compare logs instead, but each would have to keep one, while waiting for
@@ -30,6 +32,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proto::id::NodeRef;
+use proto::namespace::Namespaces;
 use proto::shard::{Fence, ShardId, ShardMap};
 use proto::time::Timestamp;
 
@@ -37,9 +40,8 @@ use crate::shard::effect::{Effect, ToEgress, ToWorker};
 use crate::shard::record::Record;
 use crate::shard::replication::Replication;
 
-/// After this time the next owner has begun by itself, because the leases have
-/// expired.
-const USELESS_AFTER: Duration = Duration::from_secs(1);
+/// The longest time for which a next owner waits for an owner that it still hears.
+pub(super) const HANDOFF_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A shard that this node has stopped serving, until its next owner may begin.
 #[derive(Debug)]
@@ -49,6 +51,8 @@ pub struct Handoff {
     replication: Replication,
     /// State that the next owner needs and no standby has.
     unreplicated: Vec<Arc<Record>>,
+    /// Whether the next owner expects such state, even if there is none.
+    may_have_unreplicated: bool,
     since: Timestamp,
     stage: Stage,
 }
@@ -102,6 +106,7 @@ impl Handoff {
         now: Timestamp,
         (shard, fence): (ShardId, Fence),
         (mut replication, unreplicated): (Replication, Vec<Record>),
+        namespaces: &Namespaces,
     ) -> Option<Self> {
         replication.stop();
         let has_standby = replication.standbys().any(|(_, counts)| counts);
@@ -110,6 +115,7 @@ impl Handoff {
             fence,
             replication,
             unreplicated: unreplicated.into_iter().map(Arc::new).collect(),
+            may_have_unreplicated: namespaces.has_unreplicated(),
             since: now,
             stage: Stage::Stopped,
         })
@@ -148,7 +154,7 @@ impl Handoff {
                     .replicate((self.shard, self.fence), effects);
             }
         }
-        if !self.is_done() && now.since(self.since) >= USELESS_AFTER {
+        if !self.is_done() && now.since(self.since) >= HANDOFF_TIMEOUT {
             self.become_stage(Stage::Done);
         }
         self.release(effects);
@@ -156,15 +162,17 @@ impl Handoff {
 
     /// Tells the next owner to begin, once both standbys have everything.
     fn release(&mut self, effects: &mut Vec<Effect>) {
-        if let Stage::Handing(to) = &self.stage
-            && let Some(part) =
-                self.replication
-                    .release_to(to, (self.shard, self.fence), &self.unreplicated)
-        {
-            let to = to.clone();
+        let Stage::Handing(to) = self.stage.clone() else {
+            return;
+        };
+        let place = (self.shard, self.fence);
+        if let Some(part) = self.replication.release_to(&to, place, &self.unreplicated) {
             effects.push(Effect::Worker(ToWorker::Released(self.shard)));
             effects.push(Effect::Egress(ToEgress::Release { to, part }));
             self.become_stage(Stage::Done);
+        } else if self.may_have_unreplicated {
+            self.replication.hand_over(&to, &self.unreplicated);
+            self.replication.replicate(place, effects);
         }
     }
 

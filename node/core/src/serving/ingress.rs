@@ -5,10 +5,13 @@ use std::sync::Arc;
 use proto::deliveries::{DeliveryDetails, GatewayDeliveries};
 use proto::id::{ClusterUuid, GatewayRef, Incarnation, NodeId, NodeRef};
 use proto::inspection::Question;
-use proto::message::{GatewayBeat, NodeBeat, Reply, Request, Requests, ShardCounts};
+use proto::message::{
+    CopyStandings, GatewayBeat, KnownStandings, NodeBeat, RenewLeases, Reply, Request, Requests,
+    ShardCounts,
+};
 use proto::namespace::Namespaces;
 use proto::payload::PayloadLimit;
-use proto::shard::{ShardId, ShardMap};
+use proto::shard::{Fence, ShardId, ShardMap};
 use proto::time::Timestamp;
 
 use super::outbound;
@@ -155,6 +158,22 @@ impl Ingress {
                         inputs.push(shards::Input::WithoutMembers(Arc::clone(&without)));
                     }
                     answers.push(answer);
+                }
+                Request::Renew(RenewLeases { shards, asked_at }) => {
+                    for shard in shards.iter().take_while(|it| it.0 < map.sharding.count) {
+                        let request = Request::Standings(CopyStandings {
+                            shard,
+                            fence: Fence(0),
+                            known: KnownStandings::Confirmed,
+                            applied: 0,
+                            asked_at,
+                        });
+                        mail[self.worker_of(shard)].push(shards::Input::Request {
+                            from: from.clone(),
+                            shard,
+                            request,
+                        });
+                    }
                 }
                 Request::Map { since } => {
                     answers.extend(outbound::update(map, since).map(|update| {

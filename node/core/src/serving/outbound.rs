@@ -138,6 +138,19 @@ struct Peer {
     reads_shared: bool,
 }
 
+impl Peer {
+    /// Each shard renews its own lease. They leave as one reply.
+    fn add_reply(&mut self, reply: Reply) {
+        if let (Some(Reply::Renewed(last)), Reply::Renewed(next)) =
+            (self.replies.last_mut(), &reply)
+            && last.merge(next)
+        {
+            return;
+        }
+        self.replies.push(reply);
+    }
+}
+
 /// The changes of the map since a version, or the whole map if this node does not know
 /// that version yet. `None` while there is no map.
 pub fn update(map: &ShardMap, version: u64) -> Option<MapUpdate> {
@@ -251,7 +264,7 @@ impl Outbound {
                     namespaces.set_format(self.format);
                 }
                 match self.peer(now, &to) {
-                    Some(peer) => peer.replies.push(reply),
+                    Some(peer) => peer.add_reply(reply),
                     // An incarnation that has ended has no link, but may still ask.
                     None => self.reply(&to.id, to.incarnation, vec![reply], parcels),
                 }

@@ -18,7 +18,8 @@ use std::time::Duration;
 use proto::id::NodeRef;
 use proto::shard::{Fence, ShardId};
 use proto::time::Timestamp;
-use serde::{Deserialize, Serialize};
+use serde::ser::SerializeTuple;
+use serde::{Deserialize, Serialize, Serializer};
 
 use self::flow::Flow;
 use crate::budget::Refused;
@@ -57,7 +58,7 @@ impl Batch {
 }
 
 /// What a standby's node answers.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Deserialize)]
 pub struct Echo {
     /// The standby.
     pub from: NodeRef,
@@ -74,8 +75,33 @@ pub struct Echo {
     /// Shards whose earlier records the standby lacks.
     pub lost: Vec<(ShardId, Fence)>,
     /// Format 2: the apps for which the standby has no more memory.
-    #[serde(default, skip_serializing_if = "Refused::is_none")]
+    #[serde(default)]
     pub refused_apps: Refused,
+    /// Format 4: the syncs that the standby has dealt with.
+    #[serde(default)]
+    pub synced: Vec<SyncReport>,
+}
+
+/// Fields are encoded by position, so only trailing ones can be omitted.
+impl Serialize for Echo {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        let has_synced = !self.synced.is_empty();
+        let has_apps = has_synced || !self.refused_apps.is_none();
+        let mut fields = to.serialize_tuple(6 + usize::from(has_apps) + usize::from(has_synced))?;
+        fields.serialize_element(&self.from)?;
+        fields.serialize_element(&self.to)?;
+        fields.serialize_element(&self.sent_at)?;
+        fields.serialize_element(&self.refused)?;
+        fields.serialize_element(&self.confirmed)?;
+        fields.serialize_element(&self.lost)?;
+        if has_apps {
+            fields.serialize_element(&self.refused_apps)?;
+        }
+        if has_synced {
+            fields.serialize_element(&self.synced)?;
+        }
+        fields.end()
+    }
 }
 
 impl Echo {
@@ -101,6 +127,21 @@ pub struct Confirmation {
     pub number: u64,
 }
 
+/// The answer to a [`Record::Sync`](crate::shard::record::Record::Sync).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SyncReport {
+    /// The shard.
+    pub shard: ShardId,
+    /// The owner's fence.
+    pub fence: Fence,
+    /// The recruitment of the standby.
+    pub fill: u64,
+    /// The number of the sync.
+    pub number: u64,
+    /// `false`: the log has left entries out, because the disk is full or too slow.
+    pub is_written: bool,
+}
+
 /// What is to be done.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Effect {
@@ -108,6 +149,8 @@ pub enum Effect {
     Send(Batch),
     /// A standby has confirmed records.
     Confirmed(NodeRef, Confirmation),
+    /// A standby has dealt with a sync.
+    Synced(NodeRef, SyncReport),
     /// A node reports that the shard has another owner. If the node was a standby of the
     /// shard, it is the new owner itself.
     Refused(NodeRef, ShardId, Fence),
@@ -260,6 +303,8 @@ impl Pairs {
         effects.extend(lost.map(|(shard, fence)| Effect::Lost(from.clone(), shard, fence)));
         let confirmed = echo.confirmed.into_iter();
         effects.extend(confirmed.map(|confirmed| Effect::Confirmed(from.clone(), confirmed)));
+        let synced = echo.synced.into_iter();
+        effects.extend(synced.map(|report| Effect::Synced(from.clone(), report)));
     }
 
     /// The leases that standbys have given to this node.
@@ -343,6 +388,7 @@ mod tests {
             refused: Vec::new(),
             confirmed: Vec::new(),
             lost: Vec::new(),
+            synced: Vec::new(),
             refused_apps: Refused::None,
         }
     }

@@ -6,7 +6,8 @@
 //! earlier fence: from now on, every echo reports the new owner. Then it waits until no
 //! earlier owner can have a lease from it, or until the previous owner has stopped
 //! ([`Record::Release`]). Records that still arrive from the previous owner are applied,
-//! too. No client has seen their effects, and all remaining replicas receive the same.
+//! too. No client has seen their effects, and all remaining replicas receive the same. If
+//! a takeover without the release would cause a gap, it also waits while that owner is heard.
 //!
 //! A replica is dropped when its owner dismisses it ([`Record::Dismiss`]), or
 //! when its shard has another owner under a higher fence and
@@ -29,7 +30,8 @@ use proto::shard::{Fence, ShardId};
 use proto::time::Timestamp;
 
 use super::checkpoint::ShardCheckpoint;
-use super::pairs::{Batch, Confirmation, Echo};
+use super::handoff::HANDOFF_TIMEOUT;
+use super::pairs::{Batch, Confirmation, Echo, SyncReport};
 use crate::budget::{Refused, Round};
 use crate::cluster::agreed::Agreed;
 use crate::cluster::lease::may_serve_from;
@@ -89,6 +91,8 @@ pub struct Replicas {
     owners: BTreeMap<NodeRef, Owner>,
     /// Entries that are still to be written. `None`: the node writes no log.
     unwritten: Option<Vec<Entry>>,
+    /// Whether a replica has had standings, which need the log.
+    has_had_standings: bool,
     is_disk_full: bool,
     refused_apps: Refused,
     changed_memory: usize,
@@ -115,6 +119,8 @@ struct Replica {
     is_partial: bool,
     /// Whether some channels have not arrived yet.
     is_filling: bool,
+    /// Whether the owner has stopped, and has sent the channels that are not replicated.
+    has_unreplicated: bool,
     shard: Shard,
     fragments: Fragments,
 }
@@ -158,6 +164,7 @@ impl Replicas {
             rests: false,
             owners: BTreeMap::new(),
             unwritten: None,
+            has_had_standings: false,
             is_disk_full: false,
             refused_apps: Refused::None,
             changed_memory: 0,
@@ -196,7 +203,9 @@ impl Replicas {
             for record in records {
                 shard.replay(then, record);
             }
+            shard.write_in(self.agreed.format);
             shard.close_epochs(self.agreed.format);
+            self.has_had_standings |= shard.has_standings();
             let mut replica = Replica::new(self.me.clone(), fence, 0, shard);
             // An earlier incarnation of this node may have sent an echo until just now.
             replica.waits_until = waits.then(|| may_serve_from(now));
@@ -239,6 +248,11 @@ impl Replicas {
 
     /// The cluster has agreed on other owners or standbys.
     pub fn follow(&mut self, now: Timestamp, agreed: Arc<Agreed>, effects: &mut Vec<Effect>) {
+        if agreed.format != self.agreed.format {
+            for replica in self.replicas.values_mut() {
+                replica.shard.write_in(agreed.format);
+            }
+        }
         self.agreed = agreed;
         if self.rests {
             return;
@@ -341,7 +355,7 @@ impl Replicas {
         let is_released = released.is_some();
         let by = released.map(|(replica, _)| &replica.owner);
         let mut others = coming.earlier.iter().filter(|(owner, _)| Some(owner) != by);
-        if others.any(|(_, until)| now < *until) {
+        if others.any(|(_, until)| now < *until) || self.awaits_handoff(now, id, coming) {
             return;
         }
         let held = released.into_iter().flat_map(|(_, held)| held);
@@ -380,6 +394,20 @@ impl Replicas {
         })));
     }
 
+    /// Whether the previous owner lives, and has yet to send something without which clients get a gap.
+    /// A slow disk or an overload can delay that beyond its lease.
+    fn awaits_handoff(&self, now: Timestamp, id: ShardId, coming: &PendingTakeover) -> bool {
+        let Some(replica) = self.replicas.get(&id).filter(|it| it.released.is_none()) else {
+            return false;
+        };
+        let is_needed = replica.shard.has_fed_channels()
+            || self.namespaces.has_unreplicated() && !replica.has_unreplicated;
+        let echoed = self.owners.get(&replica.owner).and_then(|it| it.echoed);
+        is_needed
+            && echoed.is_some_and(|at| now < may_serve_from(at))
+            && now.since(coming.since) < HANDOFF_TIMEOUT
+    }
+
     /// An owner has made a new connection to this node.
     pub fn opened(&mut self, from: &NodeRef) {
         self.owners.entry(from.clone()).or_default().refused_through = 0;
@@ -398,6 +426,7 @@ impl Replicas {
             refused: self.refusals(&batch.from),
             confirmed: self.unrecorded_confirmations(now, &batch.from),
             lost: Vec::new(),
+            synced: Vec::new(),
             refused_apps: self.refused_apps.clone(),
         };
         let shards = batch.parts.iter().map(|part| part.shard);
@@ -542,7 +571,8 @@ impl Replicas {
             let head = records.first().filter(|_| first == 1);
             match (head.map(|record| &**record), known) {
                 (Some(Record::Begin(_)), _) => {
-                    let shard_state = Shard::new(tenure(), Arc::clone(&self.namespaces));
+                    let mut shard_state = Shard::new(tenure(), Arc::clone(&self.namespaces));
+                    shard_state.write_in(self.agreed.format);
                     let mut replica = Replica::new(from.clone(), fence, fill, shard_state);
                     (replica.is_on_disk, replica.is_filling) = (self.unwritten.is_some(), true);
                     self.replicas.insert(shard, Box::new(replica));
@@ -582,7 +612,16 @@ impl Replicas {
                 let record = Arc::unwrap_or_clone(record);
                 match &record {
                     Record::Release(held) => replica.released = Some(held.clone()),
-                    Record::Whole => replica.is_filling = false,
+                    Record::Whole if replica.is_filling => replica.is_filling = false,
+                    Record::Whole => replica.has_unreplicated = true,
+                    Record::Standings(_) => self.has_had_standings = true,
+                    Record::Sync(number) => echo.synced.push(SyncReport {
+                        shard,
+                        fence,
+                        fill,
+                        number: *number,
+                        is_written: true,
+                    }),
                     _ => {}
                 }
                 replica.shard.replay(now, record);
@@ -623,6 +662,7 @@ impl Replica {
             is_on_disk: false,
             is_partial: false,
             is_filling: false,
+            has_unreplicated: false,
             shard,
             fragments: Fragments::default(),
         }

@@ -24,7 +24,7 @@ use super::pairs::{self, Batch, Echo, Pairs};
 use super::replicas::{self, Replicas, Succession};
 use crate::cluster::agreed::Agreed;
 use crate::cluster::lease::{Grant, NodeLease};
-use crate::cluster::{Cluster, Replica, ReplicaSet, Standby};
+use crate::cluster::{Cluster, Command, Replica, ReplicaSet, Standby};
 use crate::disk::Entry;
 use crate::disk::confirmations::{Confirmations, LastSync};
 use crate::shard::effect::{Proposal, ToReplicator};
@@ -44,8 +44,8 @@ pub enum Input<'a> {
         agreed: &'a Arc<Agreed>,
         /// The index of the last entry.
         applied: u64,
-        /// Whether any app has webhooks, whose jobs go to the log.
-        has_webhooks: bool,
+        /// Whether the log is needed: for webhook jobs, or for standings.
+        needs_log: bool,
     },
     /// An effect of a shard that this node owns.
     Shard(ToReplicator),
@@ -63,8 +63,13 @@ pub enum Input<'a> {
     Granted(&'a Grant),
     /// The last [`Effect::Propose`] was decided, or was given up.
     Proposed,
-    /// All writes up to this number are on disk.
-    Synced(u64),
+    /// All writes up to a number have been dealt with.
+    Synced {
+        /// The number.
+        number: u64,
+        /// Whether none was left out.
+        is_written: bool,
+    },
     /// At least every 50 ms, or every 100 ms at a quiet node.
     Tick {
         /// Whether the process has had no traffic and no trouble for a second.
@@ -96,8 +101,8 @@ pub enum Effect {
     Begin(Box<Succession>),
     /// Append records of replicas to the log. With a number, [`Input::Synced`] has to follow.
     Write(Vec<Entry>, Option<u64>),
-    /// Propose standbys to the leader. [`Input::Proposed`] has to follow.
-    Propose(Vec<ReplicaSet>),
+    /// Propose a command to the leader. [`Input::Proposed`] has to follow.
+    Propose(Command),
     /// Give the state of the last [`Input::Follow`] to workers and egress, together with these leases.
     Assign(Arc<Leases>),
     /// Later leases for the same state. Tasks read them when they have work.
@@ -118,8 +123,8 @@ pub enum Effect {
 pub enum LogUse {
     /// There is none.
     None,
-    /// It has only webhook jobs, so nothing waits for it.
-    Webhooks,
+    /// It begins with the first webhook or revocation, and no confirmation waits for it.
+    OnDemand,
     /// Channels are durable, so confirmations wait for it.
     Durable,
 }
@@ -148,6 +153,8 @@ pub struct Replicator {
     published: Arc<Leases>,
     published_at: Timestamp,
     proposals: BTreeMap<ShardId, Proposal>,
+    /// Whether [`Command::KeepLogs`] is to be proposed.
+    wants_logs_kept: bool,
     is_proposing: bool,
     /// Both are empty between calls, and reused.
     pair_effects: Vec<pairs::Effect>,
@@ -180,6 +187,7 @@ impl Replicator {
             published: Arc::new(Leases::none()),
             published_at: Timestamp(0),
             proposals: BTreeMap::new(),
+            wants_logs_kept: false,
             is_proposing: false,
             pair_effects: Vec::new(),
             replica_effects: Vec::new(),
@@ -200,9 +208,9 @@ impl Replicator {
                 cluster,
                 agreed,
                 applied,
-                has_webhooks,
+                needs_log,
             } => {
-                if has_webhooks && self.log != LogUse::None {
+                if (needs_log || cluster.has_revocations) && self.log != LogUse::None {
                     self.replicas.use_disk(now);
                 }
                 self.applied = applied;
@@ -216,6 +224,7 @@ impl Replicator {
                 effects.push(Effect::Trouble);
                 self.proposals.insert(proposal.shard, proposal);
             }
+            Input::Shard(ToReplicator::KeepLogs) => self.wants_logs_kept = true,
             Input::Opened(to) => {
                 self.pairs.opened(now, to, &mut self.pair_effects);
                 self.pass_on_pairs(effects);
@@ -236,8 +245,8 @@ impl Replicator {
                 }
             }
             Input::Proposed => self.is_proposing = false,
-            Input::Synced(number) => {
-                let echoes = self.confirmations.synced(number);
+            Input::Synced { number, is_written } => {
+                let echoes = self.confirmations.synced(number, is_written);
                 effects.extend(echoes.into_iter().map(Effect::Echo));
             }
             Input::Tick { is_quiet, disk } => self.tick(now, is_quiet, disk, effects),
@@ -343,10 +352,13 @@ impl Replicator {
 
     /// Makes one proposal at a time, with everything that shards have proposed since the last one.
     fn propose(&mut self, effects: &mut Vec<Effect>) {
-        if self.is_proposing || self.proposals.is_empty() {
+        if self.is_proposing || self.proposals.is_empty() && !self.wants_logs_kept {
             return;
         }
         self.is_proposing = true;
+        if std::mem::take(&mut self.wants_logs_kept) {
+            return effects.push(Effect::Propose(Command::KeepLogs));
+        }
         let in_sync = |node| Standby {
             node,
             state: Replica::InSync,
@@ -359,7 +371,7 @@ impl Replicator {
             version: proposal.version,
             standbys: proposal.in_sync.into_iter().map(in_sync).collect(),
         });
-        effects.push(Effect::Propose(sets.collect()));
+        effects.push(Effect::Propose(Command::Replicas(sets.collect())));
     }
 
     /// Publishes the leases: at once if the published ones have expired, otherwise from time to time. A
@@ -388,6 +400,7 @@ impl Replicator {
         effects.extend(self.pair_effects.drain(..).map(|effect| match effect {
             pairs::Effect::Send(batch) => Effect::Send(batch),
             pairs::Effect::Confirmed(_, pairs::Confirmation { shard, .. })
+            | pairs::Effect::Synced(_, pairs::SyncReport { shard, .. })
             | pairs::Effect::Refused(_, shard, _)
             | pairs::Effect::Lost(_, shard, _) => Effect::Pair(Some(shard), effect),
             pairs::Effect::Reopened(_)
@@ -398,11 +411,21 @@ impl Replicator {
 
     /// The records go to the log first, so that the confirmations of an echo can wait for them.
     fn pass_on_replicas(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
+        if self.replicas.has_had_standings() && self.log != LogUse::None {
+            self.replicas.use_disk(now);
+        }
         let entries = self.replicas.take_unwritten();
-        if !entries.is_empty() {
-            let awaited = entries.iter().filter(|_| self.log == LogUse::Durable);
-            let numbers = awaited.map(|entry| self.confirmations.write(entry.shard));
-            let last = numbers.max();
+        let awaited = entries.iter().filter(|_| self.log == LogUse::Durable);
+        let numbers = awaited.map(|entry| self.confirmations.write(entry.shard));
+        let mut last = numbers.max();
+        for effect in &mut self.replica_effects {
+            if let replicas::Effect::Echo(echo) = effect
+                && self.log != LogUse::None
+            {
+                last = last.max(self.confirmations.hold_reports(now, echo));
+            }
+        }
+        if !entries.is_empty() || last.is_some() {
             effects.push(Effect::Write(entries, last));
         }
         effects.extend(self.replica_effects.drain(..).map(|effect| match effect {

@@ -39,6 +39,7 @@ pub fn route(sharding: &Sharding, request: &Request) -> Route {
         Request::Inspect { .. }
         | Request::Map { .. }
         | Request::Repair(_)
+        | Request::Renew(_)
         | Request::NoMembersExcept(_)
         | Request::ReadShared(_) => {
             return Route::Node;
@@ -95,6 +96,7 @@ pub fn elsewhere(map: &ShardMap, shard: ShardId, request: &Request) -> Redirect 
         | Request::Map { .. }
         | Request::Inspect { .. }
         | Request::Repair(_)
+        | Request::Renew(_)
         | Request::NoMembersExcept(_)
         | Request::ReadShared(_) => {
             return Redirect::Nothing;

@@ -111,6 +111,8 @@ pub enum Input {
     UseDisk,
     /// Entries of the log are on disk.
     Synced(Vec<Receipt>),
+    /// The log has passed entries, and has left out some of these or of earlier ones.
+    LeftOut(Vec<Receipt>),
     /// Whether the log cannot grow.
     DiskFull(bool),
     /// The apps for which this node has no more memory.
@@ -179,6 +181,10 @@ pub struct Shards {
     /// The node stops, and serves nothing any more.
     rests: bool,
     uses_disk: bool,
+    /// Whether the node has a log that the first revocation can begin.
+    has_disk: bool,
+    /// Whether [`Command::KeepLogs`](crate::cluster::Command::KeepLogs) was proposed since the last tick.
+    has_proposed_logs: bool,
     endpoints: Arc<Endpoints>,
     is_disk_full: bool,
     payload_limit: PayloadLimit,
@@ -219,6 +225,8 @@ impl Shards {
             followers_min: FOLLOWERS_MIN,
             rests: false,
             uses_disk: false,
+            has_disk: false,
+            has_proposed_logs: false,
             endpoints: Arc::default(),
             is_disk_full: false,
             payload_limit: PayloadLimit::default(),
@@ -243,6 +251,11 @@ impl Shards {
     pub fn minting_from(mut self, epoch_seed: u64) -> Self {
         self.epoch_seed = epoch_seed;
         self
+    }
+
+    /// Sets whether the node has a log. It is written from [`Input::UseDisk`] or the first revocation on.
+    pub fn set_disk(&mut self, has_disk: bool) {
+        self.has_disk = has_disk;
     }
 
     /// Sets the visits of one call. For tests with few channels.
@@ -327,7 +340,16 @@ impl Shards {
                     .for_each(|shard| shard.answer_within(limit));
             }
             Input::UseDisk => self.use_disk(now, effects),
-            Input::Synced(receipts) => self.synced(now, receipts, effects),
+            Input::Synced(receipts) => {
+                for receipt in receipts {
+                    self.one(now, receipt.shard, shard::Input::Synced(receipt), effects);
+                }
+            }
+            Input::LeftOut(receipts) => {
+                for receipt in receipts {
+                    self.one(now, receipt.shard, shard::Input::LeftOut(receipt), effects);
+                }
+            }
             Input::DiskFull(is_full) => {
                 self.is_disk_full = is_full;
                 self.all(now, || shard::Input::DiskFull(is_full), effects);
@@ -345,6 +367,10 @@ impl Shards {
                 self.all(now, || shard::Input::Tick, effects);
                 self.handoffs.all(now, || handoff::Input::Tick, effects);
                 self.backlog.expire(now);
+                self.has_proposed_logs = false;
+                if self.served.values().any(|shard| shard.has_standings()) {
+                    self.keep_standings(now, effects);
+                }
             }
         }
         assert!(
@@ -389,6 +415,9 @@ impl Shards {
             self.unsettled.update(id, shard);
             let grown = shard.memory().saturating_sub(before);
             self.changed_memory = self.changed_memory.saturating_add(grown);
+            if shard.has_standings() {
+                self.keep_standings(now, effects);
+            }
         }
     }
 }

@@ -141,8 +141,8 @@ impl<'a> Appender<'a> {
     fn branch_if_closed(&mut self, key: &ChannelKey) -> Result<(), Refusal> {
         let open = self.channels.open(key, self.tenure, self.replication)?;
         let before = open.channel.position().epoch;
-        if self.channels.epochs.take_closed(before) {
-            self.channels.replace_epoch(key, self.tenure);
+        if self.channels.epochs.is_closed(before) {
+            self.channels.replace_epoch(key, self.tenure, Some(before));
             let branch = |offset| Publication::of_owner(offset, Body::Branch(before));
             let appended = self.append_in_epoch(key.clone(), branch)?;
             appended.log_if_replicated(self.replication);

@@ -9,7 +9,8 @@
 //!   epoch B            └ 39  40  41 …    39 is the branch; a client at A-37 misses nothing
 //! ```
 //!
-//! The history contains the branch, so it is replicated, stored and expired like any publication.
+//! The branch is replicated, stored and expired like any publication. Its *point*, here A-39, stays
+//! for as long as the channel or its tombstone, so that a client at A-38 never gets a gap for it.
 
 use proto::format::Format;
 use proto::publication::{Body, Publication};
@@ -20,18 +21,18 @@ use super::appending::Appender;
 use super::tombstones::Tombstones;
 
 impl Shard {
-    /// Closes the epochs of all durable channels. Format 1 has no branches, so there they continue.
+    /// Closes the epochs of all channels. Earlier formats cannot store branch points, so only durable
+    /// channels take the risk of a needless gap there. Format 1 has no branches.
     pub fn close_epochs(&mut self, format: Format) {
         if format.is_one() {
             return;
         }
-        let channels = &mut self.channels;
-        let durable = channels.iter().filter(|(_, channel)| channel.is_durable);
-        let durable: Vec<_> = durable
-            .map(|(_, channel)| channel.position().epoch)
-            .collect();
-        channels.epochs.close(durable);
-        if channels.namespaces.is_durable_by_default() {
+        let (channels, closes_all) = (&mut self.channels, format >= Format::Four);
+        let all = channels.iter().map(|(_, channel)| channel);
+        let closed = all.filter(|channel| closes_all || channel.is_durable);
+        let closed = Vec::from_iter(closed.map(|channel| channel.position().epoch));
+        channels.epochs.close(closed);
+        if closes_all || channels.namespaces.is_durable_by_default() {
             channels.epochs.close(channels.tombstones.epochs());
         }
     }
@@ -44,7 +45,8 @@ impl Shard {
         self.channels.tombstones = Tombstones::default();
         for key in self.channels.keys(|_, _| true) {
             let unknown = self.channels.epochs.mint(&self.tenure).truncated();
-            self.channels.replace_epoch(&key, &self.tenure);
+            let named = (!format.is_one()).then_some(unknown);
+            self.channels.replace_epoch(&key, &self.tenure, named);
             // Clients continue here after their gap, and do not receive the history again. The
             // channel exists, so it is not refused.
             if !format.is_one() {

@@ -186,8 +186,13 @@ impl Channel {
     /// The position of the channel, and the publications after `since`. There may be more
     /// than fit into one message; then the list ends early. An earlier epoch is valid up to
     /// its branch. Any other results in a gap that ends before the last branch, or before the first
-    /// available publication.
-    pub fn since(&self, since: Since, bytes_max: usize) -> (Position, MissedPublications) {
+    /// available publication. `branches` are its branch points.
+    pub fn since(
+        &self,
+        since: Since,
+        branches: &[Position],
+        bytes_max: usize,
+    ) -> (Position, MissedPublications) {
         let head = self.position();
         let (have, audience) = match since {
             Since::Now => return (head, MissedPublications::Publications(Vec::new())),
@@ -203,15 +208,14 @@ impl Channel {
             (head, MissedPublications::Gap(gap))
         };
         if have.epoch != self.epoch {
-            let mut branches = self.history.branches();
             // No epoch continues through a place where the log has lost its end.
-            let end = branches
-                .find(|(_, before)| *before == have.epoch || before.is_truncated())
-                .filter(|(_, before)| *before == have.epoch);
-            if end.is_none_or(|(end, _)| have.offset >= end) {
+            let end = (branches.iter())
+                .rfind(|point| point.epoch == have.epoch || point.epoch.is_truncated())
+                .filter(|point| point.epoch == have.epoch);
+            if end.is_none_or(|end| have.offset >= end.offset) {
                 let first = self.history.first(self.head, audience);
-                let branch = end.or_else(|| self.history.branches().next());
-                let first = branch.map_or(first, |(offset, _)| offset.max(first));
+                let branch = end.or(branches.last());
+                let first = branch.map_or(first, |branch| branch.offset.max(first));
                 return gap(self.other_epoch, Offset(first.0.saturating_sub(1)));
             }
         }
@@ -220,7 +224,7 @@ impl Channel {
         }
         let past = self
             .history
-            .since(have.offset, self.head, audience, bytes_max);
+            .since(have.offset, self.head, audience, branches, bytes_max);
         match past {
             Past::Expired => gap(GapReason::Expired, self.head),
             Past::Publications(publications) => {
@@ -274,8 +278,15 @@ impl Channel {
     }
 
     /// Reads pages of its history.
-    pub(super) fn reader(&self) -> Reader<'_> {
-        Reader::new(&self.history, self.position(), self.other_epoch)
+    pub(super) fn reader<'a>(&'a self, branches: &'a [Position]) -> Reader<'a> {
+        Reader::new(&self.history, self.position(), branches, self.other_epoch)
+    }
+
+    /// Whether the repair log has a clearing after this offset.
+    pub(super) fn is_cleared_after(&self, offset: Offset) -> bool {
+        let all = self.history.latest().map(|(_, publication)| publication);
+        all.take_while(|later| later.offset > offset)
+            .any(Publication::is_clear)
     }
 
     /// The repair log drops its oldest publication of this channel.

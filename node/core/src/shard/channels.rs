@@ -21,7 +21,7 @@ use proto::channel::ChannelKey;
 use proto::id::{GatewayId, GatewayRef, Incarnation};
 use proto::message::Refusal;
 use proto::namespace::{Namespaces, Standby};
-use proto::position::{Epoch, Offset};
+use proto::position::{Epoch, Offset, Position};
 use proto::publication::Publication;
 use proto::recent::RecentPublications;
 use proto::rules::Source;
@@ -70,6 +70,7 @@ pub(super) struct Channels {
     has_rows: bool,
     /// Whether a channel has arrived that the namespaces of this node replicate differently.
     has_foreign: bool,
+    has_fed: bool,
     /// No owner serves the shard, or gateways are still joining a new one. The repair log then keeps
     /// its publications, and idle channels stay.
     awaits_gateways: bool,
@@ -104,6 +105,7 @@ impl Channels {
             interest: 0,
             has_rows: false,
             has_foreign: false,
+            has_fed: false,
             awaits_gateways: false,
             unscheduled: 0,
         }
@@ -163,6 +165,22 @@ impl Channels {
         current.chain(self.tombstones.epochs())
     }
 
+    /// An epoch in use, and those that it continues.
+    pub(super) fn with_earlier(&self, epoch: Epoch) -> impl Iterator<Item = Epoch> {
+        let earlier = self.epochs.branches(epoch).iter();
+        earlier.map(|point| point.epoch).chain([epoch])
+    }
+
+    /// The branch points of a channel, the oldest first.
+    pub(super) fn branches(&self, channel: &Channel) -> &[Position] {
+        self.epochs.branches(channel.position().epoch)
+    }
+
+    /// Whether a channel that an external source feeds has had state here.
+    pub(super) fn has_fed(&self) -> bool {
+        self.has_fed
+    }
+
     /// The gateways that follow a channel, with the number of subscribers that each last reported.
     pub(super) fn followers(
         &self,
@@ -217,10 +235,21 @@ impl Channels {
         })
     }
 
-    /// Gives a channel a new epoch. Its offsets continue.
-    pub(super) fn replace_epoch(&mut self, key: &ChannelKey, tenure: &Tenure) {
-        if let Some(channel) = self.by_key.get_mut(key) {
-            channel.replace_epoch(self.epochs.mint(tenure));
+    /// Gives a channel a new epoch. Its offsets continue. `named`: a branch that names this epoch follows.
+    pub(super) fn replace_epoch(
+        &mut self,
+        key: &ChannelKey,
+        tenure: &Tenure,
+        named: Option<Epoch>,
+    ) {
+        let Some(channel) = self.by_key.get_mut(key) else {
+            return;
+        };
+        let (after, offset) = (self.epochs.mint(tenure), channel.position().offset.next());
+        let before = channel.replace_epoch(after);
+        if let Some(epoch) = named {
+            self.epochs
+                .branch(before, after, Position { epoch, offset });
         }
     }
 
@@ -314,6 +343,7 @@ impl Channels {
         channel.set_kind(rules.access);
         channel.is_cache = rules.is_cache;
         channel.is_fed = matches!(rules.source, Source::Feed { .. });
+        self.has_fed |= channel.is_fed;
         let after = channel.account(key);
         let replaced = self.by_key.insert(key.clone(), channel);
         let before = replaced.map_or_else(Account::default, |replaced| replaced.account(key));

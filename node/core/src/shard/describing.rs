@@ -82,7 +82,8 @@ impl Shard {
 
     /// The publications after a cursor, for tests. `None`: the channel has no state.
     pub fn since(&self, key: &ChannelKey, since: Since) -> Option<(Position, MissedPublications)> {
-        Some(self.channels.get(key)?.since(since, usize::MAX))
+        let channel = self.channels.get(key)?;
+        Some(channel.since(since, self.channels.branches(channel), usize::MAX))
     }
 
     /// A page of a history, for tests. `None`: the channel has no state.

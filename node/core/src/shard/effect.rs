@@ -137,6 +137,8 @@ pub enum ToReplicator {
     },
     /// Propose which standbys are in sync.
     Propose(Proposal),
+    /// Propose [`Command::KeepLogs`](crate::cluster::Command::KeepLogs).
+    KeepLogs,
 }
 
 /// What the worker of a shard has to note.
@@ -152,6 +154,8 @@ pub enum ToWorker {
     Write(disk::Entry, disk::Receipt),
     /// The node serves a shard from now on.
     Started(ShardId),
+    /// A shard has begun without its earlier state, which may have had standings.
+    StandingsUnknown,
     /// The node no longer serves a shard.
     Stopped(ShardId),
     /// The next owner of a stopped shard has all that this one has published.

@@ -184,10 +184,10 @@ impl<'a> Following<'a> {
         }
         // For a gateway that resumes, the feed decides about the gap.
         let is_new = change == Change::Began && join.since == Since::Now;
-        if is_new && had_epoch && !self.may_take_over_feed() {
-            self.restart_if_fed(key, 1);
-        }
-        self.demand(key, Since::Now);
+        let is_new_epoch =
+            !had_epoch || is_new && !self.may_take_over_feed() && self.restart_if_fed(key, 1);
+        let shard = self.tenure.shard;
+        (self.feeding).demand(shard, self.channels, key, Since::Now, is_new_epoch);
         if join.is_counted {
             self.counting.watch(self.now, key, &from.id);
         }
@@ -290,17 +290,19 @@ impl<'a> Following<'a> {
 
     /// Gives a fed channel with at most this many followers a new epoch. No node listens to a channel
     /// without followers, and a later owner would let an absent gateway resume across that time.
-    fn restart_if_fed(&mut self, key: &ChannelKey, followers_max: usize) {
-        if self.channels.get(key).is_some_and(|channel| channel.is_fed)
-            && self.channels.followers(key).nth(followers_max).is_none()
-        {
+    /// Returns whether it did.
+    fn restart_if_fed(&mut self, key: &ChannelKey, followers_max: usize) -> bool {
+        let restarts = self.channels.get(key).is_some_and(|channel| channel.is_fed)
+            && self.channels.followers(key).nth(followers_max).is_none();
+        if restarts {
             self.channels.restart(key, self.tenure, self.replication);
             self.channels.schedule(self.now, key);
         }
+        restarts
     }
 
     fn demand(&mut self, key: &ChannelKey, since: Since) {
         self.feeding
-            .demand(self.tenure.shard, self.channels, key, since);
+            .demand(self.tenure.shard, self.channels, key, since, false);
     }
 }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use proto::channel::ChannelKind;
 use proto::namespace::HistoryLimits;
-use proto::position::{Epoch, Offset};
+use proto::position::{Epoch, Offset, Position};
 use proto::publication::{Body, Publication};
 use proto::time::Timestamp;
 
@@ -54,8 +54,6 @@ pub struct History {
 /// What few histories have. It is in a box, so that the other channels stay small.
 #[derive(Debug, Default)]
 struct Exceptions {
-    /// The [branches](History::branches) that are not retired, the oldest first. The limit does not count them.
-    branches: Box<[(Offset, Epoch)]>,
     members: MemberEntries,
     /// The bytes of the joins and leaves that are [`MemberEntries::Uncounted`] and not retired.
     member_bytes: usize,
@@ -86,8 +84,10 @@ pub(super) fn memory(publication: &Publication) -> usize {
     bytes + bytes / 8 + 32
 }
 
-fn branch_of(publication: &Publication) -> Option<(Offset, Epoch)> {
-    Some((publication.offset, publication.branch()?))
+/// The epoch that ends with a branch at this offset.
+fn branch_at(branches: &[Position], offset: u64) -> Option<Epoch> {
+    let point = branches.iter().find(|point| point.offset.0 == offset)?;
+    Some(point.epoch)
 }
 
 /// Who requests history.
@@ -152,13 +152,9 @@ impl History {
         if self.is_uncounted(&publication) {
             self.exceptions.get_or_insert_default().counted_at = self.counted_at();
         }
-        if let Some(branch) = branch_of(&publication) {
-            self.add_branch(branch);
-        }
         self.ring.push_back((now, publication));
         self.held += 1;
-        while self.len() - self.kept_branches().len() - self.uncounted() as usize
-            > limits.publications as usize
+        while self.len() - self.uncounted() as usize > limits.publications as usize
             || self.uncounted()
                 > UNCOUNTED_MAX.min(limits.publications.saturating_mul(UNCOUNTED_MAX))
             || self.bytes > limits.bytes as usize
@@ -192,10 +188,6 @@ impl History {
         let retired = retired.min(ring.len() as u32);
         let held = held.min(ring.len() as u32);
         let kept = ring.iter().skip(retired as usize);
-        let branches: Box<[_]> = kept
-            .clone()
-            .filter_map(|(_, publication)| branch_of(publication))
-            .collect();
         let bytes = kept.map(|(_, publication)| publication.bytes()).sum();
         let at = |age: u64| Timestamp(now.0.saturating_sub(age));
         let sizes = || {
@@ -207,12 +199,7 @@ impl History {
         Self {
             retired_until: newest_retired.and_then(|(age, _)| NonZeroU64::new(at(*age).0)),
             memory: sizes().sum(),
-            exceptions: (!branches.is_empty()).then(|| {
-                Box::new(Exceptions {
-                    branches,
-                    ..Exceptions::default()
-                })
-            }),
+            exceptions: None,
             held_memory: sizes().take(held as usize).sum(),
             ring: ring.into_iter().map(|(age, p)| (at(age), p)).collect(),
             bytes,
@@ -253,7 +240,9 @@ impl History {
 
     /// Whether the limits of the namespace leave a publication out.
     fn is_uncounted(&self, publication: &Publication) -> bool {
-        self.is_skippable(publication) || self.is_uncounted_member(publication)
+        self.is_skippable(publication)
+            || self.is_uncounted_member(publication)
+            || publication.branch().is_some()
     }
 
     /// Whether no client that returns needs a publication.
@@ -261,6 +250,7 @@ impl History {
         match &publication.body {
             Body::Member(_) => self.members() == MemberEntries::Skippable,
             Body::Message(content) => content.keeping().is_transient,
+            Body::Branch(before) => !before.is_truncated(),
             _ => false,
         }
     }
@@ -283,11 +273,6 @@ impl History {
 
     fn uncounted(&self) -> u32 {
         self.exceptions.as_ref().map_or(0, |known| known.uncounted)
-    }
-
-    fn add_branch(&mut self, branch: (Offset, Epoch)) {
-        let branches = &mut self.exceptions.get_or_insert_default().branches;
-        *branches = branches.iter().copied().chain([branch]).collect();
     }
 
     fn count(&mut self, publication: &Publication) {
@@ -385,19 +370,6 @@ impl History {
         self.held_memory + self.held as usize * REPAIR_ENTRY_BYTES
     }
 
-    /// The offsets at which the channel got a new epoch, each with the epoch before, the latest first.
-    pub fn branches(&self) -> impl Iterator<Item = (Offset, Epoch)> {
-        self.latest()
-            .filter_map(|(_, publication)| branch_of(publication))
-    }
-
-    /// The [branches](Self::branches) that clients can get, the oldest first.
-    pub fn kept_branches(&self) -> &[(Offset, Epoch)] {
-        self.exceptions
-            .as_ref()
-            .map_or(&[], |known| &known.branches)
-    }
-
     /// The publications with these offsets that clients can get, and when they were added.
     pub fn kept(
         &self,
@@ -428,22 +400,48 @@ impl History {
         Some(latest.map_or(*oldest, |latest| latest.max(*oldest)) + limits.age)
     }
 
+    /// Whether an audience needs an entry after `after` that is no longer kept. A gateway needs all
+    /// except branches, which `branches` can replace.
+    pub fn lacks(
+        &self,
+        after: Offset,
+        head: Offset,
+        audience: Audience,
+        branches: &[Position],
+    ) -> bool {
+        if audience == Audience::Client {
+            return self.has_lost(after, head);
+        }
+        let mut missing = after.0.saturating_add(1)..self.first(head, audience).0;
+        missing.any(|offset| branch_at(branches, offset).is_none_or(Epoch::is_truncated))
+    }
+
     /// The publications after `after`, which must not be later than the last one, `head`.
     /// The list ends when it reaches `bytes_max`, but has at least one publication. For a
-    /// client it may begin a little earlier.
-    pub fn since(&self, after: Offset, head: Offset, audience: Audience, bytes_max: usize) -> Past {
+    /// client it may begin a little earlier. `branches` are the branch points of the channel.
+    pub fn since(
+        &self,
+        after: Offset,
+        head: Offset,
+        audience: Audience,
+        branches: &[Position],
+        bytes_max: usize,
+    ) -> Past {
         if after == head {
             return Past::Publications(Vec::new());
         }
         let first = self.begin(audience);
         let earliest = self.first(head, audience);
         if after.next() < earliest {
-            if audience == Audience::Gateway || self.has_lost(after, head) {
+            if self.lacks(after, head, audience, branches) {
                 return Past::Expired;
             }
-            let blank = |offset| Arc::new(Publication::of_owner(Offset(offset), Body::Blank));
+            let replace = |offset| {
+                let body = branch_at(branches, offset).map_or(Body::Blank, Body::Branch);
+                Arc::new(Publication::of_owner(Offset(offset), body))
+            };
             let skipped = (after.next().0..earliest.0).take(BLANKS_MAX);
-            return Past::Publications(skipped.map(blank).collect());
+            return Past::Publications(skipped.map(replace).collect());
         }
         let at = first + (after.next().0 - earliest.0) as usize;
         // A publication that fills the answer comes alone.
@@ -530,9 +528,6 @@ impl History {
                 } else {
                     0
                 };
-                if publication.branch().is_some() {
-                    known.branches = known.branches[1..].into();
-                }
             }
             self.retired += 1;
         }

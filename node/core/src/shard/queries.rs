@@ -65,7 +65,10 @@ impl<'a> Queries<'a> {
 
     /// `None`: the channel has no state.
     pub(super) fn page(&self, read: &Read) -> Option<HistoryPage> {
-        let reader = self.channels.get(&read.key)?.reader().within(self.limit);
+        let channel = self.channels.get(&read.key)?;
+        let reader = channel
+            .reader(self.channels.branches(channel))
+            .within(self.limit);
         let age_max = self.channels.namespaces.rules(&read.key).history.age;
         let reader = reader.keeping_for(age_max);
         Some(reader.page(self.now, self.tenure.fence, read))
@@ -81,6 +84,7 @@ impl<'a> Queries<'a> {
             .map_or(0, |cached| cached.publication.bytes());
         let (position, mut missed) = channel.since(
             since,
+            self.channels.branches(channel),
             self.limit
                 .share(MISSED_BYTES_MAX)
                 .saturating_sub(cached_bytes),

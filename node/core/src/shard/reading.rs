@@ -25,7 +25,7 @@ pub(super) struct Reader<'a> {
     /// The reason of the gap for a position that the channel has never had.
     other_epoch: GapReason,
     /// The end of each earlier epoch: the offset of its branch. The oldest first.
-    branches: &'a [(Offset, Epoch)],
+    branches: &'a [Position],
     limit: PayloadLimit,
     /// For how long the namespace keeps messages.
     age_max: Duration,
@@ -34,12 +34,17 @@ pub(super) struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    pub(super) fn new(history: &'a History, head: Position, other_epoch: GapReason) -> Self {
+    pub(super) fn new(
+        history: &'a History,
+        head: Position,
+        branches: &'a [Position],
+        other_epoch: GapReason,
+    ) -> Self {
         Self {
             history,
             head,
             other_epoch,
-            branches: history.kept_branches(),
+            branches,
             limit: PayloadLimit::default(),
             age_max: Duration::ZERO,
             audience: Audience::Client,
@@ -119,19 +124,20 @@ impl<'a> Reader<'a> {
             return (last > self.head.offset).then_some(GapReason::Ahead);
         }
         let mut ends = self.branches.iter();
-        let is_continued = ends.any(|(end, epoch)| *epoch == position.epoch && last < *end);
+        let is_continued = ends.any(|end| end.epoch == position.epoch && last < end.offset);
         (!is_continued).then_some(self.other_epoch)
     }
 
     fn fill_delivered(&self, page: &mut HistoryPage, limit: usize, after: Position) {
         let (first, end) = (after.offset.next(), self.head.offset.next());
-        let is_continued = || {
-            let mut ends = self.history.branches();
-            ends.any(|(end, epoch)| epoch == after.epoch && after.offset < end)
-        };
-        let is_expired = first < self.history.first(self.head.offset, Audience::Gateway);
-        page.gap = (self.check(after, after.offset).filter(|_| !is_continued()))
-            .or(is_expired.then_some(GapReason::Expired));
+        let history = self.history;
+        let is_expired = history.lacks(
+            after.offset,
+            self.head.offset,
+            Audience::Gateway,
+            self.branches,
+        );
+        page.gap = (self.check(after, after.offset)).or(is_expired.then_some(GapReason::Expired));
         let entries = self.history.available(first..end, Audience::Gateway);
         let reader = Self {
             audience: Audience::Gateway,
@@ -189,10 +195,10 @@ impl<'a> Reader<'a> {
     /// Everything before the loss of a log's end has a truncated epoch, also if it had an earlier
     /// branch. That shows a gateway where a rewind has to begin.
     fn position_of(&self, offset: Offset) -> Position {
-        let later = || self.branches.iter().filter(|(end, _)| offset < *end);
-        let loss = later().find(|(_, epoch)| epoch.is_truncated());
+        let later = || self.branches.iter().filter(|end| offset < end.offset);
+        let loss = later().find(|end| end.epoch.is_truncated());
         let ended = loss.or_else(|| later().next());
-        let epoch = ended.map_or(self.head.epoch, |(_, epoch)| *epoch);
+        let epoch = ended.map_or(self.head.epoch, |end| end.epoch);
         Position { epoch, offset }
     }
 }

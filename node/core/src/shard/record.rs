@@ -10,7 +10,7 @@
 //!
 //! For channels that are not replicated, a standby receives only the results of
 //! publishes ([`Record::Close`]). When the shard moves, the next owner receives the
-//! state of these channels just before [`Record::Release`].
+//! state of these channels after all changes.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -82,7 +82,8 @@ pub enum Record {
         /// The event.
         cached: CachedEvent,
     },
-    /// The state that existed at the beginning is complete.
+    /// The state that existed at the beginning is complete. A second one ends the state that a
+    /// stopped owner [hands over](crate::serving::handoff).
     Whole,
     /// A channel is created.
     Create {
@@ -167,6 +168,10 @@ pub enum Record {
     },
     /// Format 3: the present standings of some users.
     Standings(Vec<UserStanding>),
+    /// Format 4: the branch points of the channels and tombstones that have these epochs.
+    Branches(Vec<(Epoch, Vec<Position>)>),
+    /// Format 4: the standby reports this number when its log has all earlier standings.
+    Sync(u64),
 }
 
 /// The next items of a list that is too long for one record.
@@ -384,6 +389,7 @@ impl Record {
                 Self::Keys(keys) => keys.len() * 64,
                 Self::Standings(users) => users.len() * STANDING_BYTES,
                 Self::Closed(epochs) => epochs.len() * 9,
+                Self::Branches(all) => all.iter().map(|(_, points)| 10 + 18 * points.len()).sum(),
                 Self::Tombstones(stones) => stones.len() * 32,
                 Self::Channel(piece) => piece.bytes(),
                 Self::Presence(piece) => piece.channel.bytes() + piece.roster.bytes(),
@@ -400,6 +406,7 @@ impl Record {
                 | Self::Skipped { .. }
                 | Self::Release(_)
                 | Self::Dismiss
+                | Self::Sync(_)
                 | Self::Attach(_) => 0,
             }
     }

@@ -25,7 +25,10 @@ impl Shard {
         let channels = &mut self.channels;
         match record {
             Record::Begin(begin) => {
-                *self = Self::new(self.tenure.clone(), Arc::clone(&channels.namespaces));
+                *self = Self {
+                    format: self.format,
+                    ..Self::new(self.tenure.clone(), Arc::clone(&channels.namespaces))
+                };
                 if begin.forgetful {
                     self.channels.tombstones.mark_forgetful();
                 }
@@ -39,6 +42,11 @@ impl Shard {
             }
             Record::Standings(users) => self.standings.insert(now, users),
             Record::Closed(epochs) => channels.epochs.close(epochs),
+            Record::Branches(all) => {
+                for (epoch, points) in all {
+                    channels.epochs.set_branches(epoch, points);
+                }
+            }
             Record::Channel(piece) => channels.restore(now, *piece, None),
             Record::Presence(piece) => channels.restore(now, piece.channel, Some(&piece.roster)),
             Record::Cached { key, cached } => channels.restore_cached(now, &key, cached),
@@ -109,7 +117,11 @@ impl Shard {
             }
             Record::Hook(record) => self.hooks.outbox.apply(now, &record),
             // `Replicas` handles these.
-            Record::Release(_) | Record::Attach(_) | Record::Dismiss | Record::Fragment(_) => {}
+            Record::Release(_)
+            | Record::Attach(_)
+            | Record::Dismiss
+            | Record::Sync(_)
+            | Record::Fragment(_) => {}
         }
     }
 
@@ -223,11 +235,10 @@ fn table_of<'a>(
 
 /// Finds the apps of idempotency keys, after all channels have arrived.
 fn attribute_keys(keys: &mut Keys, channels: &Channels) {
-    keys.attribute(
-        channels
-            .iter()
-            .map(|(key, channel)| (channel.position().epoch, &key.app)),
-    );
+    keys.attribute(channels.iter().flat_map(|(key, channel)| {
+        let epochs = channels.with_earlier(channel.position().epoch);
+        epochs.map(|epoch| (epoch, &key.app))
+    }));
 }
 
 /// Publications in channels that are not replicated are lost with their owner, unless
@@ -240,7 +251,8 @@ fn forget_lost(gateways: &mut Gateways, keys: &mut Keys, channels: &Channels) {
     if lost.is_empty() {
         return;
     }
-    for epoch in channels.epochs_in_use() {
+    let in_use = channels.epochs_in_use();
+    for epoch in in_use.flat_map(|epoch| channels.with_earlier(epoch)) {
         lost.remove(&epoch);
     }
     let is_lost = |position: &Position| lost.contains(&position.epoch);

@@ -31,6 +31,7 @@ mod disk;
 mod gate;
 mod leases;
 mod standby;
+mod syncs;
 #[cfg(test)]
 mod tests;
 
@@ -49,6 +50,8 @@ use crate::cluster::agreed::Standbys;
 pub use leases::Leases;
 pub use standby::Peer;
 use standby::Stage;
+pub(super) use syncs::PendingSync;
+use syncs::Synced;
 
 /// The standbys of a shard, and the decisions that wait for them.
 #[derive(Debug, Default)]
@@ -75,6 +78,8 @@ pub struct Replication {
     proposed: Option<(Proposal, Timestamp)>,
     /// How many standbys were recruited.
     recruited: u64,
+    /// How many [syncs](syncs) were requested of them.
+    syncs: u64,
     /// The standbys on whose leases the egress currently depends.
     leased_by: Option<Arc<[NodeRef]>>,
     /// Nothing waits for a lease, so new leases change nothing.
@@ -96,6 +101,7 @@ impl Replication {
             let mut peer = Peer::new(held.node.clone(), 1, Stage::Counting);
             peer.send(Arc::new(Record::Attach(held)));
             peer.awaited_after = peer.sent;
+            peer.synced = Synced::through(self.syncs());
             self.peers.push(peer);
         }
     }
@@ -148,7 +154,9 @@ impl Replication {
         self.recruited += 1;
         let whole = None;
         let stage = Stage::Filling { channels, whole };
-        self.peers.push(Peer::new(node, self.recruited, stage));
+        let mut peer = Peer::new(node, self.recruited, stage);
+        peer.synced = Synced::through(self.syncs());
+        self.peers.push(peer);
         self.peers.last_mut()
     }
 
@@ -163,6 +171,7 @@ impl Replication {
     /// A standby has confirmed all records up to a number.
     pub fn confirmed(&mut self, from: &NodeRef, fill: u64, number: u64) {
         let is_meant = |peer: &&mut Peer| peer.node == *from && peer.fill == fill;
+        let syncs = self.syncs();
         let Some(peer) = self.peers.iter_mut().find(is_meant) else {
             return;
         };
@@ -181,7 +190,7 @@ impl Replication {
         } = peer.stage
             && peer.confirmed >= whole
         {
-            peer.awaited_after = peer.sent;
+            (peer.awaited_after, peer.awaited_sync) = (peer.sent, syncs);
             peer.become_stage(Stage::Counting);
         }
     }
@@ -288,6 +297,18 @@ impl Replication {
         self.counting().any(|counting| counting == node)
     }
 
+    /// Sends the next owner the state that no standby has, followed by [`Record::Whole`].
+    pub fn hand_over(&mut self, to: &NodeRef, unreplicated: &[Arc<Record>]) {
+        if let Some(peer) = self.peers.iter_mut().find(|peer| peer.node == *to)
+            && !std::mem::replace(&mut peer.has_unreplicated, true)
+        {
+            let whole = Arc::new(Record::Whole);
+            for record in unreplicated.iter().cloned().chain([whole]) {
+                peer.send(record);
+            }
+        }
+    }
+
     /// The records that release the next owner, starting with the state that no
     /// standby has. `None` until all standbys that count have confirmed everything.
     pub fn release_to(
@@ -301,7 +322,9 @@ impl Replication {
         }
         let peer = self.peers.iter().find(|peer| peer.node == *to)?;
         let others = self.peers.iter().filter(|peer| peer.counts());
-        let others = others.filter(|peer| peer.node != *to);
+        // A standby must not keep channels that it is sent no changes of.
+        let others = others.filter(|peer| peer.node != *to && !peer.has_unreplicated);
+        let unreplicated = unreplicated.iter().filter(|_| !peer.has_unreplicated);
         let held = others.map(|peer| StandbyProgress {
             node: peer.node.clone(),
             fence,
@@ -314,7 +337,7 @@ impl Replication {
             fence,
             fill: peer.fill,
             first: peer.sent + 1,
-            records: unreplicated.iter().cloned().chain([release]).collect(),
+            records: unreplicated.cloned().chain([release]).collect(),
         })
     }
 

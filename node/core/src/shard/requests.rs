@@ -156,6 +156,7 @@ impl Shard {
                 Request::Map { .. }
                 | Request::Inspect { .. }
                 | Request::Repair(_)
+                | Request::Renew(_)
                 | Request::NoMembersExcept(_)
                 | Request::ReadShared(_) => return,
             };

@@ -3,13 +3,18 @@
 //!
 //! A gateway takes a lease only together with all changes before it. So a change has to wait only for
 //! the leases that were granted earlier: until their gateways confirm it, or until they end.
+//!
+//! The answer also waits until the change would survive a crash of all nodes. The change itself does not.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use proto::channel::ChannelKey;
+use proto::format::Format;
 use proto::id::GatewayRef;
-use proto::message::{CopyStandings, KnownStandings, QueryAnswer, Refusal, Reply, StandingChanges};
+use proto::message::{
+    CopyStandings, KnownStandings, QueryAnswer, Refusal, RenewedLeases, Reply, StandingChanges,
+};
 use proto::namespace::Standby;
 use proto::position::{Epoch, Offset, Position};
 use proto::standing::{LEASE, Revocation};
@@ -19,19 +24,32 @@ use super::capacity::Capacity;
 use super::effect::Decision;
 use super::outcome::Outcome;
 use super::record::{Record, STANDING_BYTES};
-use super::replication::Replication;
+use super::replication::{PendingSync, Replication};
 use super::standings::{Entry, Standings};
 use super::{Shard, Tenure};
 
 /// For how long an owner counts a lease. Its clock may be 1% fast, and the gateway's 1% slow.
 const GRANTED_FOR: Duration = LEASE.saturating_add(Duration::from_millis(70));
 
+/// After this time no gateway waits for the answer to a query.
+const QUERY_AGE_MAX: Duration = Duration::from_secs(10);
+
 /// The gateways that have a lease, and the queries that wait for them.
 #[derive(Debug, Default)]
 pub(super) struct Copies {
     leases: BTreeMap<GatewayRef, Lease>,
-    /// By gateway and id of the query. None waits for longer than a lease.
-    queries: BTreeMap<(GatewayRef, u64), Option<Entry>>,
+    /// By gateway and id of the query.
+    queries: BTreeMap<(GatewayRef, u64), PendingQuery>,
+    /// Whether the leader would not wait for the logs of crashed nodes yet.
+    pub(super) are_logs_ignored: bool,
+}
+
+#[derive(Debug)]
+struct PendingQuery {
+    entry: Option<Entry>,
+    asked_at: Timestamp,
+    /// `None`: every answer of the shard waits for the disks.
+    sync: Option<PendingSync>,
 }
 
 #[derive(Debug)]
@@ -48,6 +66,7 @@ pub(super) struct Revoking<'a> {
     /// When this owner began to serve the shard.
     began: Option<Timestamp>,
     has_durable: bool,
+    asks_for_syncs: bool,
     capacity: &'a Capacity,
     standings: &'a mut Standings,
     copies: &'a mut Copies,
@@ -58,6 +77,18 @@ pub(super) struct Revoking<'a> {
 impl Copies {
     pub(super) fn has_queries(&self) -> bool {
         !self.queries.is_empty()
+    }
+}
+
+impl Shard {
+    /// Whether a user of the shard is revoked or blocked, so that the shard needs the log.
+    pub fn has_standings(&self) -> bool {
+        !self.standings.is_empty()
+    }
+
+    /// Whether standbys are asked to sync. With durable channels they confirm nothing before that.
+    pub(super) fn asks_for_syncs(&self) -> bool {
+        self.format >= Format::Four && !self.channels.namespaces.has_durable()
     }
 }
 
@@ -72,6 +103,7 @@ impl<'a> Revoking<'a> {
             tenure: &shard.tenure,
             began: shard.gateways.census.began,
             has_durable: shard.channels.namespaces.has_durable(),
+            asks_for_syncs: shard.asks_for_syncs(),
             capacity: &shard.capacity,
             standings: &mut shard.standings,
             copies: &mut shard.copies,
@@ -80,7 +112,7 @@ impl<'a> Revoking<'a> {
         }
     }
 
-    /// Changes the standing of a user, even if its app has no memory left. `standby` is the rule of
+    /// Changes the standing of a user, even if its app has no memory left, or the disk is full. `standby` is the rule of
     /// the user's channel.
     pub(super) fn revoke(
         mut self,
@@ -91,9 +123,6 @@ impl<'a> Revoking<'a> {
     ) -> Result<Outcome, Refusal> {
         if standby == Standby::Require && !self.replication.is_protected() {
             return Err(Refusal::NoStandby);
-        }
-        if self.capacity.is_disk_full && self.has_durable {
-            return Err(Refusal::DiskFull);
         }
         let changed = (self.standings).after((self.now, accepted_at), user, change);
         let changed = changed.ok_or(Refusal::StandingsFull)?;
@@ -117,6 +146,9 @@ impl<'a> Revoking<'a> {
     /// Sends a gateway what it lacks, and grants it a lease. Under another fence, the gateway learns
     /// of this owner and asks again.
     pub(super) fn copy(mut self, from: &GatewayRef, request: CopyStandings) {
+        if request.known == KnownStandings::Confirmed {
+            return self.renew(from, request.asked_at);
+        }
         let is_meant = self.tenure.check_fence(request.fence).is_ok();
         let since = match request.known {
             KnownStandings::Revision(revision) if is_meant => Some(revision),
@@ -136,34 +168,60 @@ impl<'a> Revoking<'a> {
         let reply = Reply::Standings(self.changes(since, Some(request.asked_at)));
         let to = from.clone();
         self.decisions.push(Decision::Reply { to, reply });
-        self.answer_queries();
+    }
+
+    /// Renews the lease of a gateway that has confirmed all changes.
+    fn renew(self, from: &GatewayRef, asked_at: u64) {
+        let lease = self.copies.leases.get_mut(from);
+        if let Some(lease) = lease.filter(|it| it.applied == self.standings.revision()) {
+            lease.until = self.now + GRANTED_FOR;
+            let renewed = RenewedLeases::of(asked_at, [(self.tenure.shard, self.tenure.fence)]);
+            let (to, reply) = (from.clone(), Reply::Renewed(renewed));
+            self.decisions.push(Decision::Reply { to, reply });
+        }
     }
 
     /// Takes the query for a standing. A repeated query keeps its place.
     pub(super) fn query(self, from: &GatewayRef, id: u64, user: &ChannelKey) {
         let query = self.copies.queries.entry((from.clone(), id));
-        query.or_insert(self.standings.get(user));
-        self.answer_queries();
+        query.or_insert_with(|| PendingQuery {
+            entry: self.standings.get(user),
+            asked_at: self.now,
+            sync: (!self.has_durable).then(|| self.replication.sync(self.asks_for_syncs)),
+        });
     }
 
-    /// Answers the queries whose standings all gateways act on. A new owner does not know the leases
+    /// Answers the queries whose standings all gateways act on, and all disks have. A new owner does not know the leases
     /// of earlier owners, and waits until they have ended.
     pub(super) fn answer_queries(self) {
         let now = self.now;
         let has_waited = |since: Timestamp| now.since(since) >= GRANTED_FOR;
-        if !self.copies.has_queries() || !self.began.is_some_and(has_waited) {
+        if !self.began.is_some_and(has_waited) {
             return;
         }
         let leases = self.copies.leases.values();
         let applied = leases.filter_map(|lease| (now < lease.until).then_some(lease.applied));
         let applied = applied.min().unwrap_or(u64::MAX);
         let is_due = |entry: Entry| entry.revision <= applied || has_waited(entry.changed_at);
+        let is_written = |query: &PendingQuery| match query.sync {
+            Some(_) if self.copies.are_logs_ignored && query.entry.is_some() => None,
+            Some(sync) => self.replication.is_synced(sync),
+            None => Some(!self.capacity.is_disk_full),
+        };
+        let is_over = |_: &_, query: &mut PendingQuery| {
+            query.entry.is_none_or(is_due) && is_written(query).is_some()
+        };
         let queries = &mut self.copies.queries;
-        for ((to, id), entry) in queries.extract_if(.., |_, entry| entry.is_none_or(is_due)) {
-            let result = Ok(QueryAnswer::Standing {
+        queries.retain(|_, query| now.since(query.asked_at) < QUERY_AGE_MAX);
+        for ((to, id), query) in queries.extract_if(.., is_over) {
+            let answer = QueryAnswer::Standing {
                 fence: self.tenure.fence,
-                standing: entry.map(|entry| entry.standing).unwrap_or_default(),
-            });
+                standing: query.entry.map(|entry| entry.standing).unwrap_or_default(),
+            };
+            let result = match is_written(&query) {
+                Some(true) => Ok(answer),
+                _ => Err(Refusal::DiskFull),
+            };
             let reply = Reply::Queried { id, result };
             self.decisions.push(Decision::Reply { to, reply });
         }

@@ -5,6 +5,7 @@ use std::iter;
 use std::sync::Arc;
 
 use proto::channel::ChannelKey;
+use proto::format::Format;
 use proto::id::NodeRef;
 use proto::time::Timestamp;
 
@@ -81,7 +82,7 @@ impl Shard {
                 .iter()
                 .filter(|(_, channel)| !channel.is_durable);
             let unlogged: HashSet<_> = unlogged
-                .map(|(_, channel)| channel.position().epoch)
+                .flat_map(|(_, channel)| self.channels.with_earlier(channel.position().epoch))
                 .collect();
             let pieces = self
                 .keys
@@ -119,6 +120,9 @@ impl Shard {
                 channels,
             ));
         }
+        if !records.is_empty() {
+            records.extend(branches(&self));
+        }
         (self.replication, records)
     }
 
@@ -128,8 +132,13 @@ impl Shard {
         let wanted: Vec<&NodeRef> = wanted.iter().collect();
         for node in self.replication.want(&wanted) {
             let head = head(self, now, |tombstone| !tombstone.is_unreplicated);
+            let needs_sync = self.has_standings() && self.asks_for_syncs();
+            let number = self.replication.syncs();
             if let Some(peer) = self.replication.recruit(node.clone(), self.channels.len()) {
                 peer.add_pieces(head);
+                if needs_sync {
+                    peer.ask_for_sync(number);
+                }
                 self.fill(now);
             }
         }
@@ -175,8 +184,16 @@ fn head(
     head.extend(chunks(&Vec::from_iter(users), Record::Standings));
     head.extend(tombstones(now, channels, is_included));
     head.extend(chunks(&channels.epochs.closed(), Record::Closed));
+    head.extend(branches(shard));
     head.extend(hooks.outbox.pieces(now).map(Record::Hook));
     head
+}
+
+fn branches(shard: &Shard) -> Vec<Record> {
+    match shard.format >= Format::Four {
+        true => chunks(&shard.channels.epochs.all_branches(), Record::Branches).collect(),
+        false => Vec::new(),
+    }
 }
 
 fn tombstones(

@@ -45,6 +45,10 @@ impl Standings {
         self.users.get(user).copied()
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.users.is_empty()
+    }
+
     pub(super) fn revision(&self) -> u64 {
         self.revision
     }

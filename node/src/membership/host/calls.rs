@@ -274,7 +274,7 @@ impl Host {
             Command::Machine { node, .. } if node.id == from.name => {
                 return self.decide(&consensus, command).await;
             }
-            Command::Apps(_) => return self.decide(&consensus, command).await,
+            Command::Apps(_) | Command::KeepLogs => return self.decide(&consensus, command).await,
             // Likewise. All other assignments are up to the leader.
             _ if command.is_placement() => return self.decide(&consensus, command).await,
             _ => return Reply::Refused("only the leader can decide this".into()),

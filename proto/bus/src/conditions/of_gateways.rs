@@ -52,7 +52,15 @@ kinds! {
         "standings_lost",
         Impact::Risk,
         "Revocations or blocks were lost with the last copy of their shard, so those users have access again",
-        "Repeat the revocations and blocks that are still needed. With `durable`, they survive a crash of all nodes.",
+        "Repeat the revocations and blocks that are still needed.",
+    );
+
+    /// It lasts for an hour after the gateway has started again.
+    NODES_REPLACED = Kind::new(
+        "nodes_replaced",
+        Impact::Risk,
+        "The nodes were restored or founded again, so revocations, blocks, history and stored apps may be lost",
+        "Repeat the revocations and blocks that are still needed, and check `dunlin apps list`.",
     );
 
     /// The subject is the app and the name of the proxy.

@@ -45,7 +45,7 @@ kinds! {
         "bus_payload_small",
         Impact::Risk,
         "NATS accepts only small messages",
-        "Set max_payload of nats-server to 1MB, its default.",
+        "Set max_payload of nats-server, and of the account, to 1MB, its default.",
     );
 
     /// Messages are dropped again and again.

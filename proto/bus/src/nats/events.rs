@@ -68,7 +68,12 @@ impl Events {
                     };
                     self.refusals.change(refused);
                 }
-                None => self.reporter.refused(&text),
+                None => {
+                    if text.to_ascii_lowercase().contains("maximum payload") {
+                        self.counters.lower_limit();
+                    }
+                    self.reporter.refused(&text);
+                }
             },
             Event::ServerError(error) => self.reporter.refused(&error.to_string()),
             // Reported for attempts to connect. The failure of each server has more

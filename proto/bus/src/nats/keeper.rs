@@ -58,10 +58,16 @@ fn report_connection(bus: &NatsBus) {
         "",
         bytes_max.is_none().then(|| bus.reporter.absence()),
     );
-    let small = bytes_max.filter(|bytes| *bytes < PAYLOAD_BYTES_MAX).map(|bytes| {
+    let refused = |bytes| {
         let content = PayloadLimit::new(bytes).content();
-        format!("it accepts {bytes} bytes, so publications above {content} bytes are refused, and stored apps and figures for operators may not arrive")
+        format!("{bytes} bytes, so publications above {content} bytes are refused")
+    };
+    let of_account = bus.counters.account_limit().map(|bytes| {
+        let refused = refused(bytes);
+        format!("the account or user has a lower max_payload than the server; until it restarts, this process sends at most {refused}")
     });
+    let small = bytes_max.filter(|bytes| *bytes < PAYLOAD_BYTES_MAX);
+    let small = of_account.or(small.map(|bytes| format!("it accepts {}", refused(bytes))));
     conditions::set(BUS_PAYLOAD_SMALL, "", small);
 }
 

@@ -102,6 +102,9 @@ pub(super) fn list(ListOptions { prefix, app, pages }: &ListOptions) -> Result<(
         table.row([&channel.name, &users, &word(&channel.subscribers)]);
     }
     note_unless_complete(found.complete);
+    if found.hides_users {
+        note("without the scope content:read, channels whose names contain users are left out");
+    }
     show(&pages.at, &found, |_| {
         table.or("no such channel has subscribers")
     })

@@ -74,6 +74,14 @@ impl Refusal {
         Self { cause, ..self }
     }
 
+    /// Whether an owner has not answered in time.
+    pub fn is_timeout(&self) -> bool {
+        matches!(
+            self.cause,
+            Cause::Cluster(ErrorCode::Unavailable | ErrorCode::UnknownOutcome)
+        )
+    }
+
     /// The error for a backend, which has no connection to end.
     pub fn into_error(self) -> Error {
         match self.rejection {

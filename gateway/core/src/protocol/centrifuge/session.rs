@@ -193,7 +193,9 @@ impl Session for Centrifuge {
             self.disconnect(disconnect::BAD_REQUEST.into(), context);
             return None;
         };
-        self.wait = Wait::Nothing;
+        if !matches!(request, Request::Pong) {
+            self.wait = Wait::Nothing;
+        }
         if let Some(channel) = request
             .channel()
             .and_then(|name| self.subscriptions.pending(name))
@@ -214,6 +216,13 @@ impl Session for Centrifuge {
             );
         }
         (rest > 0).then(|| frame.after(bytes.len() - rest))
+    }
+
+    fn is_keepalive(&self, frame: Frame<'_>) -> bool {
+        let decoded = self.form.decode(frame.bytes());
+        let alone = decoded.filter(|(_, rest)| *rest == 0);
+        self.pong_until.is_some()
+            && alone.is_some_and(|(command, _)| matches!(Request::of(command), Some(Request::Pong)))
     }
 
     fn is_waiting(&self) -> bool {
@@ -575,7 +584,7 @@ impl Centrifuge {
         match self.stage {
             Stage::New | Stage::Refused => return Err(disconnect::STALE.into()),
             Stage::Connected if self.pong_until.is_none() => {
-                context.send(match self.has_ping_frames() {
+                context.send_keepalive(match self.has_ping_frames() {
                     true => Bytes::from_static(PING),
                     false => self.form.encode(&Reply::default()),
                 });

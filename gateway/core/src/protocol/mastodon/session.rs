@@ -217,7 +217,7 @@ impl Session for MastodonSession {
         context.release_head();
         if context.now >= self.heartbeat_at {
             self.heartbeat_at = (self.heartbeat_at + HEARTBEAT).max(context.now);
-            context.send(self.format.encode(":thump\n\n"));
+            context.send_keepalive(self.format.encode(":thump\n\n"));
             if context.subscriptions.is_pending() {
                 self.reload_if_late(context);
             }

@@ -87,6 +87,10 @@ impl Session for PusherSession {
         None
     }
 
+    fn is_keepalive(&self, frame: Frame<'_>) -> bool {
+        matches!(frame, Frame::Text(text) if matches!(decode(text), Ok(Command::Ping | Command::Pong)))
+    }
+
     fn is_waiting(&self) -> bool {
         self.tokens.as_deref().is_some_and(Tokens::is_waiting)
     }
@@ -222,7 +226,7 @@ impl Session for PusherSession {
             )));
         } else if self.keepalive.tick(context.activity().timeout, context) {
             // Some clients answer only ping frames, others can see only this ping.
-            context.send(ServerMessage::Ping.frame());
+            context.send_keepalive(ServerMessage::Ping.frame());
         }
     }
 
@@ -293,7 +297,7 @@ impl PusherSession {
                     context.send(ServerMessage::TokenAccepted { exp }.frame());
                 }
             },
-            Command::Ping => context.send(ServerMessage::Pong.frame()),
+            Command::Ping => context.send_keepalive(ServerMessage::Pong.frame()),
             Command::Pong => {}
             Command::Unsupported { event } => context.send(unsupported(&event).frame()),
         }

@@ -212,7 +212,11 @@ impl Session for EventStream {
             context.release_head();
             // Some libraries take the last `id` of the present connection from every block, even none.
             let lacks_id = self.is_at_start && self.cursor.iter().any(Option::is_some);
-            if self.has_new_position || lacks_id {
+            if context.is_suspended() {
+                // No position may pass. Where a block would need one, a comment alone ends no block.
+                let ping = if lacks_id { ":\n" } else { PING };
+                context.send_keepalive(Bytes::from_static(ping.as_bytes()));
+            } else if self.has_new_position || lacks_id {
                 self.send_position(context);
             } else {
                 self.send_ping(context);

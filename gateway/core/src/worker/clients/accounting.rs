@@ -30,7 +30,7 @@ impl<S: io::Write> Clients<S> {
             client.open().is_some_and(|open| {
                 let is_full =
                     |account: &Account| account.is_full(self.now, client.output.outbox.owes());
-                client.output.is_suspended
+                client.output.is_suspended()
                     || open.session.is_waiting()
                     || open.account.as_deref().is_some_and(is_full)
             })

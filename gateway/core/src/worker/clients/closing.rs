@@ -203,7 +203,7 @@ impl<S: io::Write> Clients<S> {
             );
         }
         let was_accepted = self.observer.is_accepted(index);
-        if let Some(client) = self.get(index).filter(|it| it.output.is_suspended) {
+        if let Some(client) = self.get(index).filter(|it| it.output.is_suspended()) {
             self.observer.dropping = client.output.outbox.publications() as u64;
         }
         // A library closes its connection itself if the backend refuses a new token.
@@ -219,7 +219,7 @@ impl<S: io::Write> Clients<S> {
         let (Some(ending), Some(client)) = (ending, self.get_mut(index)) else {
             return false;
         };
-        if std::mem::take(&mut client.output.is_suspended) {
+        if client.output.set_suspended(false) {
             client.output.outbox.drop_unsent();
         }
         let (transport, is_plain) = (client.transport(), client.is_plain);

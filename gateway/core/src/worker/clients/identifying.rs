@@ -1,8 +1,8 @@
 //! Whether the user of a connection may have it: by the user's standing, and by the number of its
 //! connections. The worker sees each token that a session receives, so no protocol can skip this.
 //!
-//! While the standing is not known, the connection is *suspended*: its commands wait, and nothing is
-//! written to it. If it ends in that state, what has waited is dropped.
+//! While the standing is not known, the connection is *suspended*: its commands and its output wait,
+//! except keep-alives. If it ends in that state, what has waited is dropped.
 
 use std::collections::{BTreeSet, HashMap};
 use std::io;
@@ -252,7 +252,7 @@ impl<S: io::Write> Clients<S> {
         let Some(client) = self.get_mut(index) else {
             return;
         };
-        if std::mem::replace(&mut client.output.is_suspended, is_suspended) && !is_suspended {
+        if client.output.set_suspended(is_suspended) {
             // The client is not to blame for what has waited.
             client.output.outbox.owe();
             self.mark_dirty(index);

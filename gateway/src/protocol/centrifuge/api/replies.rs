@@ -4,11 +4,20 @@
 //! holds, because one gateway numbers its publishes. A client can also see the order across
 //! channels, so a group has several channels only in a `parallel` batch, or for one broadcast. Any
 //! other command waits for the group before it.
+//!
+//! After a timeout, the remaining commands fail without being sent. They would otherwise wait in turn,
+//! and take effect long after the backend has given up, behind what it has sent since.
 
+use std::time::Duration;
+
+use gateway_core::protocol::centrifuge::Refusal;
 use gateway_core::protocol::centrifuge::api::{Broadcast, Call, Invalid, Message};
+use proto::error::ErrorCode;
+use tokio::time::Instant;
 
 use super::{Api, owners, text};
 use crate::answers::{self, AnswerSink};
+use crate::core::uplink::DEADLINE;
 use crate::core::work::Party;
 
 /// Most publications of a group, and their bytes.
@@ -20,6 +29,8 @@ pub(super) struct Replies<'a> {
     sink: AnswerSink,
     is_parallel: bool,
     group: Group,
+    /// The time in steps that have failed, since the last that has not.
+    failing_for: Duration,
 }
 
 /// Publications that have not left yet, and the text of the response around their results.
@@ -48,6 +59,7 @@ impl<'a> Replies<'a> {
             sink,
             is_parallel,
             group: Group::default(),
+            failing_for: Duration::ZERO,
         }
     }
 
@@ -65,7 +77,13 @@ impl<'a> Replies<'a> {
             Ok(Call::Broadcast(broadcast)) => self.broadcast(name("broadcast"), &broadcast).await,
             Ok(call) => {
                 self.send_group().await;
-                match self.api.perform(method, call, self.sink.has_reader()).await {
+                let began_at = Instant::now();
+                let result = match self.has_timed_out() {
+                    true => Err(ErrorCode::Unavailable.into()),
+                    false => self.api.perform(method, call, self.sink.has_reader()).await,
+                };
+                self.end_step(began_at, std::slice::from_ref(&result));
+                match result {
                     Ok(result) => {
                         let name = if is_named { method } else { "result" };
                         self.sink.push(&format!("\"{name}\":"));
@@ -143,6 +161,22 @@ impl<'a> Replies<'a> {
         write_error(self.api, &mut self.group.text, method, "", invalid);
     }
 
+    fn has_timed_out(&self) -> bool {
+        self.failing_for >= DEADLINE
+    }
+
+    /// Waits for room add up to a timeout too.
+    fn end_step<T>(&mut self, began_at: Instant, results: &[Result<T, Refusal>]) {
+        let mut refusals = results.iter().filter_map(|result| result.as_ref().err());
+        if refusals.any(Refusal::is_timeout) {
+            self.failing_for = DEADLINE;
+        } else if results.iter().any(Result::is_ok) {
+            self.failing_for = Duration::ZERO;
+        } else {
+            self.failing_for += began_at.elapsed();
+        }
+    }
+
     /// Lets other requests run, and bounds the text that errors can pile up.
     async fn pause(&mut self) {
         if answers::is_large(self.group.text.len()) {
@@ -159,13 +193,12 @@ impl<'a> Replies<'a> {
             places,
             ..
         } = std::mem::take(&mut self.group);
-        let results = owners::publish(
-            self.api.context(),
-            Party::Backend,
-            messages,
-            Some(&self.api.count),
-        )
-        .await;
+        let (began_at, count) = (Instant::now(), Some(&self.api.count));
+        let results = match self.has_timed_out() {
+            true => vec![Err(ErrorCode::Unavailable.into()); messages.len()],
+            false => owners::publish(self.api.context(), Party::Backend, messages, count).await,
+        };
+        self.end_step(began_at, &results);
         let (mut written, mut member) = (0, String::new());
         for (place, result) in places.into_iter().zip(results) {
             member.clear();

@@ -24,6 +24,9 @@ use crate::cluster::{Cluster, ReplicaSet};
 pub const SLOW_SYNC: Duration = Duration::from_secs(1);
 /// How long a stalled node must be well until it gets shards again, at first.
 const RECOVERY: Duration = Duration::from_secs(10);
+/// A node that has been well for this long gets shards again at once, if others have lacked a second
+/// copy for as long without any progress.
+const NEEDED_AFTER: Duration = Duration::from_secs(3);
 /// How long a report counts.
 const REPORT_LASTS: Duration = Duration::from_secs(2);
 /// An owner and a standby.
@@ -88,6 +91,8 @@ pub struct Stalls {
     /// The latest failures of each node. Only the leader counts them.
     failures: BTreeMap<NodeId, VecDeque<Timestamp>>,
     out: BTreeSet<NodeRef>,
+    /// While shards lack a standby: their lowest number so far, and when it was reached.
+    unprotected: Option<(usize, Timestamp)>,
 }
 
 #[derive(Debug)]
@@ -218,6 +223,7 @@ impl Stalls {
             return Vec::new();
         }
         self.observe(now, cluster);
+        let needs_copies = self.needs_copies(now, cluster);
         let mut changes = Vec::new();
         for member in cluster.members().values() {
             let node = member.node();
@@ -240,7 +246,9 @@ impl Stalls {
             let must_change = if member.is_stalled {
                 // A short trouble of another node changes nothing.
                 record.is_some_and(|record| {
-                    trouble.is_none() && record.has_lasted(record.probation.wait(RECOVERY))
+                    let wait = record.probation.wait(RECOVERY);
+                    trouble.is_none()
+                        && record.has_lasted(if needs_copies { NEEDED_AFTER } else { wait })
                 }) || others
                     .filter(|(_, other)| other.lasting_trouble().is_none())
                     .count()
@@ -254,6 +262,18 @@ impl Stalls {
             }
         }
         changes
+    }
+
+    /// Whether shards lack a standby, and the nodes that have shards do not get on with filling them.
+    fn needs_copies(&mut self, now: Timestamp, cluster: &Cluster) -> bool {
+        let rows = cluster.rows().iter().flatten();
+        let count = rows.filter(|row| row.in_sync().next().is_none()).count();
+        self.unprotected = match self.unprotected {
+            _ if count == 0 => None,
+            Some((lowest, since)) if lowest <= count => Some((lowest, since)),
+            _ => Some((count, now)),
+        };
+        (self.unprotected).is_some_and(|(_, since)| now.since(since) >= NEEDED_AFTER)
     }
 
     /// The stalled owners that cannot complete planned moves.

@@ -12,7 +12,7 @@ use proto::time::Timestamp;
 use crate::cluster::detection::{Beats, Cause, Unavailable};
 use crate::cluster::{Cluster, Row};
 
-/// How long shards wait for a checkpoint, or for webhook jobs. Their channels are not served
+/// How long shards wait for a checkpoint, or for webhook jobs and standings. Their channels are not served
 /// meanwhile. A pod or a machine restarts in less time.
 const SHORT_WAIT: Duration = Duration::from_secs(60);
 
@@ -27,11 +27,11 @@ pub struct WaitLimits {
 }
 
 impl WaitLimits {
-    /// For a cluster that waits at most `disk_wait`. A crash leaves only durable channels and
-    /// webhook jobs on disk.
-    pub fn new(disk_wait: Duration, has_durable: bool, has_webhooks: bool) -> Self {
+    /// For a cluster that waits at most `disk_wait`. A crash leaves only a log on disk.
+    /// `has_log`: it has webhook jobs or standings.
+    pub fn new(disk_wait: Duration, has_durable: bool, has_log: bool) -> Self {
         let stopped = disk_wait.min(SHORT_WAIT);
-        let crashed = match (has_durable, has_webhooks) {
+        let crashed = match (has_durable, has_log) {
             (true, _) => disk_wait,
             (false, true) => stopped,
             (false, false) => Duration::ZERO,

@@ -125,3 +125,30 @@ fn a_shard_that_comes_back_from_another_owner_has_a_gap_and_no_repetition() {
         assert_eq!(feed.held_bytes, 0);
     }
 }
+
+#[test]
+fn an_owner_without_an_answer_marks_its_start_unless_the_epoch_is_new() {
+    for (is_new_epoch, expected) in [(false, "|34"), (true, "34")] {
+        let (mut new, _) = claiming(Input::Demand(Demand {
+            is_new_epoch,
+            ..followed("1")
+        }));
+        assert_eq!(numbers(run(&mut new, [Input::Claimed(1)])), expected);
+    }
+}
+
+#[test]
+fn a_gateway_from_before_a_marked_start_has_a_gap_although_the_last_move_was_answered() {
+    let (mut new, _) = claiming(Input::Demand(Demand {
+        resumes: Some(Offset(6)),
+        is_before_start: true,
+        ..followed("1")
+    }));
+    let answer = Input::Notice(Notice::Answer {
+        to: 2,
+        number: 1,
+        held: vec![(NAME.into(), Vec::new())],
+    });
+    let inputs = [Input::Claimed(2), Input::Worked, answer];
+    assert_eq!(numbers(run(&mut new, inputs)), "_4");
+}

@@ -64,6 +64,7 @@ fn agreed(owner: &str, fence: u64) -> Agreed {
         ..Standbys::default()
     };
     Agreed {
+        has_revocations: None,
         map: Arc::new(map),
         shards: vec![AgreedReplicas {
             row,
@@ -189,6 +190,7 @@ impl TestCluster {
                 Effect::Replicator(ToReplicator::Replicate { to, part }) => {
                     self.push(name, &to, part);
                 }
+                Effect::Replicator(ToReplicator::KeepLogs) => unreachable!("no user is revoked"),
                 Effect::Replicator(ToReplicator::Propose(proposal)) => {
                     let row = &mut self.agreed.shards[0].row;
                     if proposal.version == row.version {
@@ -518,7 +520,7 @@ fn a_remaining_standby_with_other_records_is_dropped() {
 }
 
 #[test]
-fn nothing_is_handed_over_after_a_second() {
+fn nothing_is_handed_over_after_two_seconds() {
     let mut three = TestCluster::new();
     three.silent.insert("c");
     three.ask("a", 1);
@@ -526,7 +528,7 @@ fn nothing_is_handed_over_after_a_second() {
     three.hear("a");
     three.hear("b");
     assert!(!three.acts("b"), "c has not confirmed all");
-    three.pass(1_000);
+    three.pass(2_000);
     three.silent.clear();
     three.pass(50);
     three.pass(50);
@@ -579,4 +581,39 @@ fn waiting_requests_are_bounded_and_answered_with_the_owner() {
             if *refusal == proto::message::Refusal::NotOwner { owner: node("b"), fence: Fence(9) })
     };
     assert!(told.iter().all(names_b));
+}
+
+#[test]
+fn unreplicated_channels_move_although_a_standby_confirms_late() {
+    let (mut three, alone) = (TestCluster::new(), named("alone"));
+    three.ask_of("a", 1, alone.clone());
+    let before = three.state("a", &alone);
+    three.silent.insert("c");
+    three.ask("a", 1);
+    three.move_to_b();
+    three.hear("b");
+    (0..7).for_each(|_| three.pass(50));
+    assert_eq!(three.state("b", &alone), before);
+}
+
+#[test]
+fn the_next_owner_waits_for_an_owner_that_it_hears_but_not_for_long() {
+    let mut three = TestCluster::new();
+    three.move_to_b();
+    three.hear("b");
+    // The worker of `a` is too busy to stop the shard.
+    let beat = pairs::Batch {
+        from: node("a"),
+        to: node("b"),
+        sent_at: 1,
+        parts: Vec::new(),
+    };
+    let b = &mut three.nodes.get_mut("b").unwrap().replicas;
+    let mut begins_after = |ms: &u64| {
+        let (now, mut effects) = (three.now + Duration::from_millis(*ms), Vec::new());
+        b.batch(now, beat.clone(), &mut Vec::new());
+        b.begin(now, &mut effects);
+        !effects.is_empty()
+    };
+    assert_eq!((0..3_000).step_by(100).find(&mut begins_after), Some(2_000));
 }

@@ -24,7 +24,9 @@ impl Replicas {
         } in recovered
         {
             if self.was_claimed(label.shard) {
+                shard.write_in(self.agreed.format);
                 shard.close_epochs(self.agreed.format);
+                self.has_had_standings |= shard.has_standings();
                 let mut replica = Replica::new(self.me.clone(), label.fence, 0, shard);
                 // An earlier incarnation of this node may have sent an echo until just now.
                 replica.waits_until = Some(may_serve_from(now));
@@ -52,6 +54,11 @@ impl Replicas {
         {
             unwritten.push(Entry::end(id, fence));
         }
+    }
+
+    /// Whether a replica has had standings, so that the node needs its log.
+    pub fn has_had_standings(&self) -> bool {
+        self.has_had_standings
     }
 
     /// The node writes a log from now on.

@@ -30,6 +30,13 @@ impl Shards {
                 shard.write_in(self.agreed.format);
             }
         }
+        if before.are_logs_ignored() != self.agreed.are_logs_ignored() {
+            let are_ignored = self.agreed.are_logs_ignored();
+            self.all(now, || Input::LogsIgnored(are_ignored), effects);
+        }
+        if self.has_disk && self.agreed.has_revocations == Some(true) {
+            self.use_disk(now, effects);
+        }
         self.remove_dead_gateways(now, &before.gone, effects);
         for id in self.superseded() {
             self.stop(now, id, effects);
@@ -75,6 +82,7 @@ impl Shards {
                 self.begin_log(now, id, false, effects);
                 self.configure(now, id, effects);
                 effects.push(Effect::Worker(ToWorker::Started(id)));
+                self.report_empty(effects);
             }
             self.set_standbys(now, id, effects);
         }
@@ -102,11 +110,15 @@ impl Shards {
             return;
         }
         let mut shard = shard.unwrap_or_else(|| {
+            self.report_empty(effects);
             let mut shard = Shard::new(tenure.clone(), Arc::clone(&self.namespaces));
             shard.succeed(tenure, None);
             shard
         });
         shard.set_released(is_released);
+        if shard.has_standings() {
+            self.keep_standings(now, effects);
+        }
         if self.insert(id, shard).is_none() {
             effects.push(Effect::Worker(ToWorker::Started(id)));
         }
@@ -121,12 +133,19 @@ impl Shards {
         }
     }
 
+    fn report_empty(&self, effects: &mut Vec<Effect>) {
+        if self.agreed.has_revocations == Some(true) {
+            effects.push(Effect::Worker(ToWorker::StandingsUnknown));
+        }
+    }
+
     /// Serves a shard. Returns the fence under which it was served until now.
-    fn insert(&mut self, id: ShardId, shard: Shard) -> Option<Fence> {
+    fn insert(&mut self, id: ShardId, mut shard: Shard) -> Option<Fence> {
         assert!(
             self.part.contains(id),
             "shard {id} belongs to another worker"
         );
+        shard.write_in(self.agreed.format);
         let fence = shard.fence();
         let earlier = self
             .served
@@ -148,7 +167,8 @@ impl Shards {
         shard.share_from(self.followers_min);
         shard.mint_from(self.epoch_seed);
         shard.answer_within(self.payload_limit);
-        shard.write_in(self.agreed.format);
+        let logs = Input::LogsIgnored(self.agreed.are_logs_ignored());
+        shard.handle(now, logs, &mut self.decisions);
         let refusals = Input::Refusals(Arc::clone(&self.refusals));
         shard.handle(now, refusals, &mut self.decisions);
         shard.listen(now, Arc::clone(&self.live_gateways));
@@ -172,7 +192,7 @@ impl Shards {
         self.stopped.insert(id, fence);
         report_stop(id, effects);
         self.end_log(id, fence, effects);
-        if let Some(handoff) = Handoff::stop(now, (id, fence), shard.stop(now)) {
+        if let Some(handoff) = Handoff::stop(now, (id, fence), shard.stop(now), &self.namespaces) {
             self.handoffs.insert(handoff);
         }
     }

@@ -69,6 +69,16 @@ impl Shards {
                     handoff.handle(now, input, effects);
                 }
             }
+            pairs::Effect::Synced(from, report) => {
+                if self.fence(report.shard) == Some(report.fence) {
+                    self.one(
+                        now,
+                        report.shard,
+                        Input::StandbySynced(from, report),
+                        effects,
+                    );
+                }
+            }
             pairs::Effect::Lost(from, shard, fence) => {
                 if self.fence(shard) == Some(fence) {
                     self.one(now, shard, Input::Lost(from), effects);

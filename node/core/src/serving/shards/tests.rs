@@ -478,6 +478,7 @@ fn waiting_requests_of_a_dead_gateway_are_refused() {
             ..Replicas::default()
         };
         Input::Agreed(Arc::new(Agreed {
+            has_revocations: None,
             map: map(2, [(&a, 2); 4]),
             shards: vec![replicas; 4],
             gone: Arc::new(gone),
@@ -759,7 +760,7 @@ fn full_shard_reports_each_dropped_message_of_the_feed() {
         ..Leases::unlimited()
     };
     told(&mut shards, Input::Leases(Arc::new(expired)));
-    let message = Some(crate::feed::Message {
+    let event = crate::feed::FeedEvent::Message(crate::feed::Message {
         event: "e".into(),
         payload: "null".into(),
         received_at: UnixTime(0),
@@ -767,7 +768,7 @@ fn full_shard_reports_each_dropped_message_of_the_feed() {
     let fed = FeedItem {
         shard: ShardId(0),
         key: key(),
-        message,
+        event,
     };
     for _ in 0..HELD_MAX {
         assert_eq!(serving(&told(&mut shards, Input::Feed(fed.clone()))), []);

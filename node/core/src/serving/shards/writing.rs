@@ -6,7 +6,7 @@ use proto::time::Timestamp;
 use super::Shards;
 use crate::disk::{Entry, Receipt};
 use crate::shard::Input;
-use crate::shard::effect::{Effect, ToWorker};
+use crate::shard::effect::{Effect, ToReplicator, ToWorker};
 
 impl Shards {
     /// An entry that replaces all earlier ones of a shard. `None`: it is not served here.
@@ -20,6 +20,16 @@ impl Shards {
             for id in self.served.keys().copied().collect::<Vec<_>>() {
                 self.begin_log(now, id, false, effects);
             }
+        }
+    }
+
+    /// A shard has standings. They need the log, and a leader that waits for it after a crash.
+    pub(super) fn keep_standings(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
+        if self.agreed.are_logs_ignored() && !std::mem::replace(&mut self.has_proposed_logs, true) {
+            effects.push(Effect::Replicator(ToReplicator::KeepLogs));
+        }
+        if self.has_disk {
+            self.use_disk(now, effects);
         }
     }
 
@@ -49,17 +59,6 @@ impl Shards {
                 Entry::end(shard, fence),
                 receipt,
             )));
-        }
-    }
-
-    pub(super) fn synced(
-        &mut self,
-        now: Timestamp,
-        receipts: Vec<Receipt>,
-        effects: &mut Vec<Effect>,
-    ) {
-        for receipt in receipts {
-            self.one(now, receipt.shard, Input::Synced(receipt), effects);
         }
     }
 }

@@ -45,9 +45,9 @@ impl Channels {
             }
         }
         // Not at a standby, which may not have all channels yet.
-        if self.epochs.closed_count() > 2 * (self.len() + self.tombstones.len()) {
-            let in_use = self.epochs_in_use().collect::<Vec<_>>();
-            self.epochs.keep_closed(in_use);
+        if (self.epochs).is_mostly_unused(self.len() + self.tombstones.len()) {
+            let in_use = self.epochs_in_use().collect();
+            self.epochs.keep(&in_use);
         }
         self.shrink();
     }

@@ -15,16 +15,15 @@ use crate::shard::replication::Replication;
 impl Channels {
     /// The memory of all channels and tombstones, in bytes.
     pub(crate) fn memory(&self) -> usize {
-        self.usages().map(Usage::total).iter().sum::<usize>() + self.tombstones.memory()
+        self.usages().map(Usage::total).iter().sum::<usize>()
+            + self.tombstones.memory()
+            + self.epochs.memory()
     }
 
     /// Adds the counted memory to a sum.
     pub(crate) fn measure(&self, sum: &mut Usage) {
         self.usages().into_iter().for_each(|part| sum.merge(part));
-        sum.add(
-            None,
-            &Account::of(Kind::Tombstones, self.tombstones.memory()),
-        );
+        sum.add(None, &self.positions());
     }
 
     /// Adds the memory to a sum, without trusting any counter.
@@ -34,10 +33,7 @@ impl Channels {
         }
         self.rosters.recount(sum);
         self.caches.recount(sum);
-        sum.add(
-            None,
-            &Account::of(Kind::Tombstones, self.tombstones.memory()),
-        );
+        sum.add(None, &self.positions());
     }
 
     /// Drops the older half of the tombstones and large histories that an eviction names. Returns
@@ -97,6 +93,12 @@ impl Channels {
             self.reset_timers(now, Self::schedule);
         }
         self.shrink();
+    }
+
+    /// The memory of tombstones, and of branch points, which are not evicted.
+    fn positions(&self) -> Account {
+        Account::of(Kind::Tombstones, self.tombstones.memory())
+            .with(Kind::Channels, self.epochs.memory())
     }
 
     fn usages(&self) -> [&Usage; 3] {

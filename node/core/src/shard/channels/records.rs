@@ -52,7 +52,12 @@ impl Channels {
             is_unfollowed,
         } = append;
         if let Some(before) = publication.branch() {
-            self.epochs.take_closed(before);
+            let (offset, after) = (publication.offset, epoch);
+            let point = Position {
+                epoch: before,
+                offset,
+            };
+            self.epochs.branch(before, after, point);
         }
         let limits = self.namespaces.rules(&key).history;
         let replay = |channel: &mut Channel| {
@@ -94,6 +99,13 @@ impl Channels {
         if !piece.is_contiguous() {
             piece.past.clear();
         }
+        // Before format 4, only the history has the branch points.
+        let points = piece.past.iter().filter_map(|(_, publication)| {
+            let (epoch, offset) = (publication.branch()?, publication.offset);
+            Some(Position { epoch, offset })
+        });
+        self.epochs
+            .set_branches(piece.position.epoch, points.collect());
         let repairable = piece.past.len().saturating_sub(piece.held as usize);
         for (age_ms, publication) in &piece.past[repairable..] {
             let at = Timestamp(now.0.saturating_sub(*age_ms));

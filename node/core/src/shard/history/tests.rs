@@ -31,7 +31,7 @@ fn offsets(past: &Past) -> Option<Vec<u64>> {
 }
 
 fn since(history: &History, after: u64, head: u64, audience: Audience) -> Option<Vec<u64>> {
-    offsets(&history.since(Offset(after), Offset(head), audience, usize::MAX))
+    offsets(&history.since(Offset(after), Offset(head), audience, &[], usize::MAX))
 }
 
 #[test]
@@ -116,7 +116,7 @@ fn an_answer_ends_early_but_never_empty() {
     for offset in 1..=3 {
         history.append(Timestamp(0), publication(offset, 1_000), &limits);
     }
-    let since = |max| offsets(&history.since(Offset(0), Offset(3), Audience::Gateway, max));
+    let since = |max| offsets(&history.since(Offset(0), Offset(3), Audience::Gateway, &[], max));
     assert_eq!(since(1), Some(vec![1]));
     assert_eq!(since(2_500), Some(vec![1, 2]));
     assert_eq!(since(usize::MAX), Some(vec![1, 2, 3]));

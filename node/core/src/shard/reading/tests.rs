@@ -47,8 +47,14 @@ fn page(channel: &Channel, from: ReadFrom, limit: u16) -> HistoryPage {
         channel: "c".parse().unwrap(),
     };
     let now = Timestamp(channel.position().offset.0 * 1_000);
+    let points = channel.latest().filter_map(|(_, publication)| {
+        let (epoch, offset) = (publication.branch()?, publication.offset);
+        Some(Position { epoch, offset })
+    });
+    let mut points = Vec::from_iter(points);
+    points.reverse();
     channel
-        .reader()
+        .reader(&points)
         .page(now, Fence(1), &Read { key, from, limit })
 }
 
@@ -130,7 +136,7 @@ fn a_channel_without_its_history_has_lost_only_what_is_older_than_the_limit() {
             channel: "c".parse().unwrap(),
         };
         let (from, limit) = (ReadFrom::Younger(age_ms), 9);
-        let reader = Reader::new(&history, at(head), GapReason::NewEpoch);
+        let reader = Reader::new(&history, at(head), &[], GapReason::NewEpoch);
         let reader = reader.keeping_for(Duration::from_secs(300));
         reader
             .page(Timestamp(1), Fence(1), &Read { key, from, limit })
@@ -176,7 +182,7 @@ fn a_message_that_the_bus_cannot_take_is_a_gap() {
         channel: "c".parse().unwrap(),
     };
     let (from, limit) = (ReadFrom::Oldest, 9);
-    let reader = channel.reader().within(PayloadLimit::new(65_536));
+    let reader = channel.reader(&[]).within(PayloadLimit::new(65_536));
     let page = reader.page(Timestamp(3_000), Fence(1), &Read { key, from, limit });
     assert_eq!(
         (offsets(&page), page.gap),

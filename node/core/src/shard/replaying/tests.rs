@@ -165,7 +165,9 @@ impl Two {
                 }
                 Effect::Egress(ToEgress::Leased(leased)) => self.performed.extend(leased.effects),
                 Effect::Egress(effect) => self.performed.push(effect),
-                Effect::Worker(_) | Effect::Count(_) => {}
+                Effect::Worker(_)
+                | Effect::Count(_)
+                | Effect::Replicator(ToReplicator::KeepLogs) => {}
             }
         }
         let mut sent = Vec::new();
@@ -184,6 +186,7 @@ impl Two {
                 pairs::Effect::Lost(from, ..) => self.tell(Input::Lost(from)),
                 pairs::Effect::Reopened(to) => self.tell(Input::Reopened(to)),
                 pairs::Effect::Refused(..)
+                | pairs::Effect::Synced(..)
                 | pairs::Effect::Ended(_)
                 | pairs::Effect::RefusedApps(..) => {
                     panic!("there is no other owner, no node stops, and memory does not end")
@@ -340,6 +343,7 @@ fn agreed(owner: &NodeRef, fence: u64) -> Agreed {
         fence: Fence(fence),
     }];
     Agreed {
+        has_revocations: None,
         map: Arc::new(map),
         shards: vec![AgreedReplicas {
             row: Standbys {
@@ -720,13 +724,13 @@ fn is_same(next: &Shard, owner: &Shard, alone_too: bool) -> Result<(), TestCaseE
         let position = |shard: &Shard| shard.channels.get(&key).map(Channel::position);
         prop_assert_eq!(position(next), position(owner));
         let past = |shard: &Shard| {
-            let since = shard.channels.get(&key)?.since(
+            let since = shard.since(
+                &key,
                 Since::Delivered(Position {
                     offset: Offset(shard.describe(&key)?.earliest.0 - 1),
                     ..position(owner)?
                 }),
-                usize::MAX,
-            );
+            )?;
             match since.1 {
                 MissedPublications::Publications(all) => Some(all),
                 MissedPublications::Gap(_) => None,

@@ -68,7 +68,7 @@ impl Replication {
         if self
             .disk
             .as_ref()
-            .is_some_and(|disk| disk.synced < disk.required())
+            .is_some_and(|disk| disk.synced.done < disk.required())
         {
             return Some("the disk".into());
         }

@@ -6,6 +6,7 @@ use proto::namespace::Namespaces;
 use proto::shard::{Fence, ShardId};
 
 use super::Replication;
+use super::syncs::Synced;
 use crate::disk::{Entry, Receipt, durable_part};
 use crate::shard::effect::{Effect, ToWorker};
 use crate::shard::record::Record;
@@ -16,7 +17,9 @@ pub(super) struct Disk {
     namespaces: Arc<Namespaces>,
     unwritten: Vec<Arc<Record>>,
     written: u64,
-    pub(super) synced: u64,
+    /// The entry that has to be written, even without records.
+    requested: u64,
+    pub(super) synced: Synced,
 }
 
 impl Disk {
@@ -34,9 +37,15 @@ impl Disk {
             .extend(durable_part(record, &self.namespaces));
     }
 
-    /// Writes the new records. The first entry states the fence, even without records.
+    /// Makes sure that one more entry is written, and returns its number.
+    pub(super) fn request_entry(&mut self) -> u64 {
+        self.requested = self.written + 1;
+        self.requested
+    }
+
+    /// Writes the new records.
     pub(super) fn write(&mut self, (shard, fence): (ShardId, Fence), effects: &mut Vec<Effect>) {
-        if self.unwritten.is_empty() && self.written > 0 {
+        if self.unwritten.is_empty() && self.written >= self.requested {
             return;
         }
         self.written += 1;
@@ -68,14 +77,16 @@ impl Replication {
             namespaces,
             unwritten,
             written: 0,
-            synced: 0,
+            // The first entry states the fence.
+            requested: 1,
+            synced: Synced::default(),
         });
     }
 
-    /// The entry with this number and all earlier ones are on disk.
-    pub(in crate::shard) fn set_synced(&mut self, number: u64) {
+    /// The entry with this number and all earlier ones are on disk, unless some were left out.
+    pub(in crate::shard) fn set_synced(&mut self, number: u64, is_written: bool) {
         if let Some(disk) = &mut self.disk {
-            disk.synced = number;
+            disk.synced.set(number, is_written);
         }
     }
 }

@@ -94,7 +94,7 @@ impl Replication {
 
     /// How many entries are on disk.
     fn synced(&self) -> u64 {
-        self.disk.as_ref().map_or(u64::MAX, |disk| disk.synced)
+        self.disk.as_ref().map_or(u64::MAX, |disk| disk.synced.done)
     }
 
     fn leave_out_silent(&mut self, now: Timestamp, leases: &Leases) {
@@ -204,8 +204,7 @@ impl Replication {
     ) -> Option<Proposal> {
         // A proposed standby may be promoted at once, so it needs all that was acknowledged without
         // it. One that has stayed needs the present fence on its disk, to claim its copy.
-        let is_behind =
-            |peer: &Peer| peer.stage == Stage::Counting && peer.confirmed < peer.awaited_after;
+        let is_behind = |peer: &Peer| peer.stage == Stage::Counting && peer.is_behind();
         if !self.wants_agreement() || self.peers.iter().any(is_behind) {
             return None;
         }

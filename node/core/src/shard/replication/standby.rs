@@ -8,6 +8,7 @@ use proto::id::NodeRef;
 use proto::time::Timestamp;
 
 use super::backlog::Backlog;
+use super::syncs::Synced;
 use crate::cluster::lease::PairLease;
 use crate::shard::record::Record;
 
@@ -32,6 +33,11 @@ pub struct Peer {
     /// The number of the last record when decisions began to wait for this standby. Earlier ones
     /// may be acknowledged already, so it is not in sync until it has confirmed them.
     pub(super) awaited_after: u64,
+    /// The same for its [syncs](super::syncs).
+    pub(super) awaited_sync: u64,
+    pub(super) synced: Synced,
+    /// Whether it was sent the channels that are not replicated, as the next owner.
+    pub(super) has_unreplicated: bool,
     /// The records after `confirmed`, up to `sent`.
     pub(super) unconfirmed: VecDeque<Arc<Record>>,
     /// How many of them, at the back, are still to be sent.
@@ -88,6 +94,9 @@ impl Peer {
             sent: 0,
             confirmed: 0,
             awaited_after: 0,
+            awaited_sync: 0,
+            synced: Synced::default(),
+            has_unreplicated: false,
             unconfirmed: VecDeque::new(),
             outgoing: 0,
             stage,
@@ -101,6 +110,17 @@ impl Peer {
     /// Queues the beginning of the shard's state for a new standby.
     pub fn add_pieces(&mut self, pieces: Vec<Record>) {
         self.backlog.add_pieces(pieces);
+    }
+
+    /// The pieces have standings, so the standby is not in sync before they are on its disk.
+    pub fn ask_for_sync(&mut self, number: u64) {
+        self.synced = Synced::default();
+        self.add_pieces(vec![Record::Sync(number)]);
+    }
+
+    /// Whether it may lack something that was acknowledged before decisions waited for it.
+    pub(super) fn is_behind(&self) -> bool {
+        self.confirmed < self.awaited_after || self.synced.done < self.awaited_sync
     }
 
     pub(super) fn add_change(&mut self, change: Arc<Record>) {

@@ -117,3 +117,67 @@ fn an_earlier_branch_leads_no_client_through_a_known_loss() {
     let latest = resume(&shard, old, 1).unwrap_err();
     assert_eq!(resume(&shard, latest, latest.offset.0), Ok(vec![5]));
 }
+
+/// The shard after a clean stop and a start in format 4.
+fn started_again(shard: &Shard, now: Timestamp, seed: u64) -> Shard {
+    let mut next = Shard::new(shard.tenure.clone(), Arc::clone(&shard.channels.namespaces));
+    next.write_in(Format::Four);
+    for record in shard.checkpoint(now) {
+        next.replay(now, record);
+    }
+    next.close_epochs(Format::Four);
+    next.mint_from(seed);
+    next
+}
+
+#[test]
+fn a_checkpoint_that_is_used_twice_gives_no_position_twice() {
+    let mut stopped = shard();
+    let before = accepted(&ask(&mut stopped, 0, gateway(1), publish("c", 1)));
+    let [(_, lost), (restored, again)] = [100, 200].map(|seed| {
+        let mut shard = started_again(&stopped, Timestamp(0), seed);
+        let position = accepted(&ask(&mut shard, 0, gateway(1), publish("c", 2)));
+        (shard, position)
+    });
+    assert_ne!(lost, again);
+    assert!(resume(&restored, lost, lost.offset.0).is_err());
+    assert_eq!(resume(&restored, before, 1), Ok(vec![2, 3]));
+}
+
+proptest::proptest! {
+    /// Between restarts, a gateway may follow the channel for a moment, and an hour may pass, after
+    /// which only a tombstone is left.
+    #[test]
+    fn restarts_cost_a_client_that_has_missed_no_message_no_gap(
+        rounds in proptest::collection::vec(proptest::prelude::any::<(bool, bool)>(), 1..30),
+    ) {
+        let (mut shard, mut now) = (shard(), 0);
+        let mut cursors = vec![accepted(&ask(&mut shard, 0, gateway(1), publish("c", 1)))];
+        for (round, (is_followed, is_long)) in (1..).zip(rounds) {
+            shard = started_again(&shard, Timestamp(now), round * 100);
+            if is_followed {
+                ask(&mut shard, now, gateway(1), join("c", 2 * round, None));
+                ask(&mut shard, now, gateway(1), leave("c", 2 * round + 1));
+                cursors.push(shard.channels.get(&key("c")).unwrap().position());
+            }
+            for _ in 0..3 * u64::from(is_long) {
+                now += 1_200_000;
+                let (at, replication) = (Timestamp(now), &mut shard.replication);
+                shard.channels.expire(at, true, replication, &mut Quota::default());
+            }
+            shard.check_invariants();
+        }
+        ask(&mut shard, now, gateway(1), join("c", 100, None));
+        for cursor in cursors {
+            for since in [Since::Cursor(cursor), Since::Delivered(cursor)] {
+                let (head, missed) = shard.since(&key("c"), since).unwrap();
+                let MissedPublications::Publications(all) = missed else {
+                    panic!("{since:?} has a gap: {missed:?}");
+                };
+                let next = all.iter().find(|it| it.offset > cursor.offset);
+                let expected = (cursor != head).then_some(cursor.epoch);
+                proptest::prop_assert_eq!(next.and_then(|it| it.branch()), expected);
+            }
+        }
+    }
+}

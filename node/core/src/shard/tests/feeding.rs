@@ -1,5 +1,5 @@
 use super::*;
-use crate::feed::Message;
+use crate::feed::{FeedEvent, Message};
 
 fn timeline() -> ChannelKey {
     ChannelKey {
@@ -31,7 +31,7 @@ fn feed(shard: &mut Shard, message: Option<Message>) -> (Position, bool) {
         FeedItem {
             shard: SHARD,
             key: timeline(),
-            message,
+            event: message.map_or(FeedEvent::Gap, FeedEvent::Message),
         },
         Vec::new(),
     );
@@ -140,5 +140,25 @@ fn a_later_owner_lets_no_gateway_resume_across_a_time_without_a_listener() {
         let mut third = next_owner(&second, true);
         let missed = follow(&mut third, 3, Since::Delivered(position)).missed;
         assert_eq!(matches!(missed, MissedPublications::Gap(_)), has_gap);
+    }
+}
+
+#[test]
+fn a_later_owner_knows_where_an_earlier_one_began_to_listen() {
+    for (has_mark, expected) in [(false, true), (true, false)] {
+        let mut first = shard();
+        first.write_in(Format::Three);
+        let mut position = follow(&mut first, 1, Since::Now).position;
+        let start = FeedItem {
+            shard: SHARD,
+            key: timeline(),
+            event: FeedEvent::Start,
+        };
+        first.handle(Timestamp(0), Input::Feed(start), &mut Vec::new());
+        position.offset.0 += u64::from(has_mark);
+        let mut second = next_owner(&first, true);
+        follow(&mut second, 2, Since::Delivered(position));
+        let mut demands = second.feeding.demands.iter();
+        assert_eq!(demands.any(|demand| demand.is_before_start), expected);
     }
 }

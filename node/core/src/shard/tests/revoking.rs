@@ -158,3 +158,87 @@ fn a_copy_that_is_too_large_for_the_bus_comes_in_pages() {
     assert!(counts.len() > 2, "{counts:?}");
     assert_eq!(counts.iter().sum::<usize>(), 100);
 }
+
+/// What the queries have been answered after an input.
+fn results(shard: &mut Shard, input: Input) -> Vec<Result<(), Refusal>> {
+    let mut decisions = Vec::new();
+    shard.handle(Timestamp(LATER), input, &mut decisions);
+    let result = |decision| match decision {
+        Decision::Reply {
+            reply: Reply::Queried { result, .. },
+            ..
+        } => Some(result.map(drop)),
+        _ => None,
+    };
+    decisions.into_iter().filter_map(result).collect()
+}
+
+#[test]
+fn the_answer_waits_for_both_disks_and_the_leader_and_reports_a_full_disk() {
+    let standby = NodeRef {
+        id: "standby".parse().unwrap(),
+        incarnation: Incarnation(1),
+    };
+    let receipt = Receipt {
+        shard: SHARD,
+        fence: FENCE,
+        number: 1,
+    };
+    for (last, is_full) in (0..3).flat_map(|last| [(last, false), (last, true)]) {
+        let mut shard = served();
+        shard.write_in(Format::Four);
+        results(&mut shard, Input::LogsIgnored(true));
+        results(&mut shard, Input::Want(vec![standby.clone()]));
+        let (from, fill, number) = (standby.clone(), 1, u64::MAX);
+        results(&mut shard, Input::Confirmed { from, fill, number });
+        assert!(revoke(&mut shard, LATER, 1, user("app", 1)));
+        shard.use_disk(Timestamp(LATER), false);
+        assert!(!is_answered(&mut shard, LATER));
+        let report = SyncReport {
+            shard: SHARD,
+            fence: FENCE,
+            fill,
+            number: 2,
+            is_written: !(is_full && last == 0),
+        };
+        let mut news = vec![
+            Input::StandbySynced(standby.clone(), report),
+            match is_full && last > 0 {
+                true => Input::LeftOut(receipt),
+                false => Input::Synced(receipt),
+            },
+            Input::LogsIgnored(false),
+        ];
+        news.swap(last, 2);
+        let all = Vec::from_iter(news.into_iter().map(|it| results(&mut shard, it)));
+        let expected = if is_full {
+            Err(Refusal::DiskFull)
+        } else {
+            Ok(())
+        };
+        assert_eq!(all, [vec![], vec![], vec![expected]]);
+    }
+}
+
+#[test]
+fn only_a_gateway_that_has_confirmed_all_changes_gets_a_renewal_without_them() {
+    let is_renewed = |shard: &mut Shard, at| {
+        let request = Request::Standings(CopyStandings {
+            shard: SHARD,
+            fence: Fence(0),
+            known: KnownStandings::Confirmed,
+            applied: 0,
+            asked_at: 0,
+        });
+        !ask(shard, at, other(), request).is_empty()
+    };
+    let mut shard = served();
+    assert!(!is_renewed(&mut shard, LATER));
+    changes(&mut shard, LATER, 0);
+    assert!(is_renewed(&mut shard, LATER + 2_000));
+    revoke(&mut shard, LATER + 4_000, 1, user("app", 1));
+    assert!(!is_answered(&mut shard, LATER + 4_000), "the renewal holds");
+    assert!(!is_renewed(&mut shard, LATER + 4_000));
+    assert!(answers(&mut shard, LATER + 4_000, other(), copy(1, 1)));
+    assert!(is_renewed(&mut shard, LATER + 4_000));
+}

@@ -189,3 +189,31 @@ fn a_failing_node_is_not_stalled_while_it_is_the_only_possible_standby() {
         ["6200 c Failures", "9000 c well"]
     );
 }
+
+#[test]
+fn a_probation_ends_early_only_while_shards_lack_a_copy() {
+    use crate::cluster::tests::{assignment, founding};
+    for (is_bare, expected_ms) in [(false, 10_000), (true, 3_000)] {
+        let (mut cluster, mut stalls) = (Cluster::default(), Stalls::default());
+        let nodes = [node("a", 1), node("b", 2), node("c", 3)];
+        cluster.apply(0, Command::Found(founding(1, 3)));
+        for node in &nodes {
+            let register = Command::Register(registration(node.id.as_str(), 1));
+            cluster.apply(node.incarnation.0, register);
+        }
+        cluster.apply(4, Command::Format(Format::Two));
+        if is_bare {
+            cluster.apply(5, assignment(0, node("a", 1), None));
+        }
+        let (node, is_stalled) = (node("c", 3), true);
+        cluster.apply(6, Command::Disk { node, is_stalled });
+        let is_released = |ms: &u64| {
+            for node in &nodes {
+                stalls.report(Timestamp(*ms), node, Health::default());
+            }
+            !stalls.changes(Timestamp(*ms), &cluster).is_empty()
+        };
+        let released_at = (0..20_000).step_by(100).find(is_released);
+        assert_eq!(released_at, Some(expected_ms));
+    }
+}
