@@ -7,13 +7,13 @@ export PATH := $(CURDIR)/target/tools:$(PATH)
 MAKEFLAGS += --no-print-directory
 
 # The oldest version whose processes can share a cluster with processes of this version.
-OLDER ?= 0.2.0
+OLDER ?= 0.3.0
 # The build that measurements use: release, or profiling.
 PROFILE ?= release
 
 .PHONY: help dev cluster check only test test-all test-rest nightly verify installation prerequisites programs docs performance
 .PHONY: rest rest-processes rest-simulation nightly-tests
-.PHONY: lint lint-rust lint-other audit fix profiling measured sim revealing reproduce chaos soak day fuzz bars bars-wss bars-centrifuge bars-history compare bench packages release from-source packages-test image kubernetes screenshots
+.PHONY: lint lint-rust lint-other audit fix profiling measured sim revealing reproduce chaos soak released-clients day fuzz bars bars-wss bars-centrifuge bars-history compare bench packages release from-source packages-test image kubernetes screenshots
 
 help:
 	@echo 'make dev     run everything in one process'
@@ -35,10 +35,11 @@ help:
 	@echo 'make revealing   save a seed that finds each planted mistake, after a change of a core'
 	@echo 'make chaos   run real processes with drawn settings and faults for 30 minutes (MINUTES, or SEED)'
 	@echo 'make soak    repeat the cluster tests many times, also with 100,000 channels, then make bars'
+	@echo 'make released-clients   run the client tests of the last release against this build (OLDER, TESTS)'
 	@echo 'make day     run a cluster with 10,000 clients through an hour of upgrades and faults (MINUTES, CLIENTS, STEPS)'
 	@echo 'make fuzz    fuzz each parser for ten minutes'
 	@echo 'make bars    measure loads and compare them with their bars (SET, SCENARIOS, SHAPE, PROFILE)'
-	@echo 'make compare SINCE=0.2.0   measure the same loads beside an earlier version'
+	@echo 'make compare SINCE=0.3.0   measure the same loads beside an earlier version'
 	@echo 'make performance CENTRIFUGO=program   measure, and write the figures and the chart of docs/performance.md'
 	@echo 'make packages   make a tarball and a Debian package in target/packages'
 	@echo 'make release   make all files of a release, for both architectures, in target/packages'
@@ -205,6 +206,9 @@ with-older = $(with-measured) \
 
 soak: measured
 	$(with-measured) OLDER=$(OLDER) scripts/soak $(PARTS)
+
+released-clients: installation
+	$(with-program) scripts/released-clients $(OLDER) $(TESTS)
 
 day: measured
 	$(with-older) $(target)/debug/examples/day $(if $(MINUTES),--minutes $(MINUTES)) $(if $(CLIENTS),--clients $(CLIENTS)) $(STEPS)

@@ -43,6 +43,7 @@ pub mod proxy;
 pub mod receiver;
 pub mod records;
 pub mod referee;
+pub mod released;
 pub mod services;
 pub mod signals;
 pub mod single;

@@ -7,7 +7,7 @@ use std::io::Write;
 use crate::records;
 
 /// The beginnings of the reasons for which a test may be skipped in CI.
-const ALLOWED: [&str; 7] = [
+const ALLOWED: [&str; 8] = [
     // Many containers forbid namespaces, and only root can create cgroups.
     "this machine does not let tests create cgroups",
     "tests may not mount a small disk",
@@ -15,6 +15,7 @@ const ALLOWED: [&str; 7] = [
     "tests may not create network namespaces",
     // `make soak` runs these.
     "OLDER_BINARY names no earlier version",
+    "the earlier version",
     "only with SOAK",
     // `make soak` skips these, and `make test-all` runs them.
     "only with a debug build",

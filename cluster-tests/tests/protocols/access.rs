@@ -1,7 +1,7 @@
 //! The rules below all protocols: the table of access, one user, one outcome, and the account of work.
 //! The tests are in `clients/access`.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Result;
@@ -12,9 +12,10 @@ use cluster_tests::nats::{self, Folder, free_address};
 use cluster_tests::process::{Dev, binary, command_of, is_debug_build, older_or_skip};
 use cluster_tests::single::Single;
 use cluster_tests::verify::{is_soak, times};
-use cluster_tests::{pace, referee};
+use cluster_tests::{pace, referee, skipped};
 
 use crate::protocols::clients::run_node_test;
+use crate::storage::upgrade::format_of_program;
 
 const APPS: &str = include_str!("../../clients/access/apps.toml");
 const REVOCABLE: &str = include_str!("../../clients/access/revocable.toml");
@@ -28,6 +29,23 @@ fn namespaces() -> &'static str {
 /// The command of a test, with another program.
 fn of_program(program: &Path, command: &tokio::process::Command) -> tokio::process::Command {
     command_of(program, command.as_std().get_args())
+}
+
+/// The value of a variable that tells the tests whether a program is version 0.2.0.
+async fn is_0_2_0(program: &Path) -> Result<&'static str> {
+    let format = format_of_program(program).await?;
+    Ok(if format == 2 { "1" } else { "" })
+}
+
+/// The earlier version, for a test that needs the flaws of 0.2.0.
+async fn version_0_2_0_or_skip() -> Result<Option<PathBuf>> {
+    match older_or_skip() {
+        Some(older) if is_0_2_0(&older).await?.is_empty() => {
+            skipped("the earlier version is not 0.2.0");
+            Ok(None)
+        }
+        older => Ok(older),
+    }
 }
 
 /// Runs a file of tests against a single process. `backend`: where the test answers as its proxies.
@@ -83,7 +101,6 @@ async fn in_a_cluster_of(programs: Programs<'_>, apps: &str, file: &str) -> Resu
     }
     cluster.binary = programs.gateways.to_owned();
     let is_older = older.is_some();
-    let flag = |is_set| String::from(if is_set { "1" } else { "" });
     let apps = apps.replace(namespaces(), if is_older { namespaces() } else { "" });
     cluster
         .add_gateways_of(&apps.replace("BACKEND", &backend), &["c1", "c2"])
@@ -104,9 +121,12 @@ async fn in_a_cluster_of(programs: Programs<'_>, apps: &str, file: &str) -> Resu
             }
             .into(),
         ),
-        ("HAS_OLDER_NODES", flag(is_older)),
-        ("IS_0_2_0", flag(programs.gateways != binary())),
-        ("SHARE", flag(!is_soak())),
+        (
+            "HAS_OLDER_NODES",
+            is_0_2_0(older.unwrap_or(binary())).await?.into(),
+        ),
+        ("IS_0_2_0", is_0_2_0(programs.gateways).await?.into()),
+        ("SHARE", if is_soak() { "" } else { "1" }.into()),
     ];
     run_node_test(file, &places, || {
         gateways.map(|gateway| gateway.log()).concat()
@@ -168,8 +188,9 @@ async fn only_the_marked_cells_differ_from_those_of_the_earlier_version() -> Res
     let Some(older) = older_or_skip() else {
         return Ok(());
     };
-    table_in_a_server(&older, &[("IS_0_2_0", "1")]).await?;
-    table_in_dev(&older, &[("IS_0_2_0", "1")]).await
+    let version = [("IS_0_2_0", is_0_2_0(&older).await?)];
+    table_in_a_server(&older, &version).await?;
+    table_in_dev(&older, &version).await
 }
 
 #[tokio::test]
@@ -243,7 +264,7 @@ async fn backends_and_operators_revoke_and_clients_return_with_new_tokens() -> R
 
 #[tokio::test]
 async fn an_upgrade_lists_the_settings_that_will_take_effect() -> Result<()> {
-    match older_or_skip() {
+    match version_0_2_0_or_skip().await? {
         Some(older) => with_own_clusters("access/upgrade.test.mjs", Some(&older)).await,
         None => Ok(()),
     }
@@ -274,7 +295,7 @@ async fn the_referee_accepts_what_status_says_about_refused_subscribers() -> Res
 
 #[tokio::test]
 async fn the_referee_rejects_the_status_of_the_earlier_version() -> Result<()> {
-    if let Some(older) = older_or_skip() {
+    if let Some(older) = version_0_2_0_or_skip().await? {
         assert!(breach_with_refused_subscribers(&older).await?.is_some());
     }
     Ok(())

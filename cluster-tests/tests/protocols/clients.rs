@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 use cluster_tests::cluster::Cluster;
 use cluster_tests::nats::free_address;
 use cluster_tests::process::{Dev, binary, run_command};
-use cluster_tests::{records, repository, skipped};
+use cluster_tests::{records, released, repository, skipped};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::process::Command;
@@ -420,7 +420,12 @@ pub(crate) async fn run_node_test(
     places: &[(&str, String)],
     log: impl Fn() -> String,
 ) -> Result<()> {
-    let folder = repository().join("cluster-tests/clients");
+    let released = released::clients();
+    if released.as_ref().is_some_and(|it| !it.join(file).exists()) {
+        skipped("the earlier version lacks this test");
+        return Ok(());
+    }
+    let folder = (released.clone()).unwrap_or_else(|| repository().join("cluster-tests/clients"));
     ensure!(
         folder.join("node_modules").exists(),
         "the client libraries are not installed: run scripts/prerequisites"
@@ -441,7 +446,8 @@ pub(crate) async fn run_node_test(
         .context("cannot run node; `scripts/prerequisites` checks what is missing")?;
     let printed = String::from_utf8_lossy(&output.stdout);
     ensure!(
-        output.status.success(),
+        output.status.success()
+            || released.is_some() && released::has_only_announced_failures(&printed),
         "server:\n{}\n{file}:\n{printed}\n{}",
         log(),
         String::from_utf8_lossy(&output.stderr)

@@ -30,7 +30,7 @@ pub(super) fn format_of(version: &str) -> u8 {
 }
 
 /// The format with which this program begins.
-async fn format_of_program(program: &Path) -> Result<u8> {
+pub(crate) async fn format_of_program(program: &Path) -> Result<u8> {
     let printed = run_command(command_of(program, ["--version"]), "").await?;
     // Between two releases, the version does not tell.
     if printed
