@@ -298,7 +298,7 @@ async fn start_tasks(
     let (leaves, has_left) = watch::channel(false);
     let (silence, silences) = watch::channel(None);
     let silence = view.agreement.is_some().then_some(silence);
-    let has_lost_end = saved.has_lost_end();
+    let (has_lost_end, is_copy) = (saved.has_lost_end(), saved.is_copy);
     let log = start_log(&config, &view, &mut saved, &metrics).map_err(Error::Log)?;
     if let Some(log) = log.as_ref().filter(|_| has_lost_end) {
         if saved.has_standings || view.snapshot.borrow().cluster.has_revocations {
@@ -383,6 +383,9 @@ async fn start_tasks(
             duty,
             (jobs.clone(), Arc::clone(&metrics), memory.reporter()),
         );
+        if is_copy {
+            worker.note_copied_directory();
+        }
         worker.feed = config.feed.is_some().then(|| to_feed.clone());
         let own = restored.extract_if(.., |succession| {
             usize::from(succession.tenure.shard.0) % of == index

@@ -24,6 +24,8 @@ use crate::raft::store::{Error, Store};
 
 /// The nonce of the last checkpoint that was used.
 const USED: &str = "checkpoint-used";
+/// Format 4: when the file of the store was created.
+const CREATED: &str = "file-created";
 
 /// The shards in a data directory. The default is for a node without one.
 #[derive(Debug, Default)]
@@ -36,6 +38,8 @@ pub struct SavedShards {
     pub(crate) has_other_rules: bool,
     /// Whether the log has revoked or blocked users.
     pub(crate) has_standings: bool,
+    /// Whether the directory was copied since its last use, as when a backup is restored.
+    pub(crate) is_copy: bool,
 }
 
 impl SavedShards {
@@ -51,13 +55,15 @@ impl SavedShards {
             checkpoint: read_checkpoint(data, store, by),
             has_other_rules: recovered.iter().any(|recovered| !recovered.is_on_disk),
             has_standings: recovered.iter().any(|it| it.shard.has_standings()),
+            is_copy: false,
             recovered,
             log: Some(log),
         })
     }
 
     /// Makes sure that no later start uses what becomes outdated now.
-    pub(crate) fn consume(mut self, data: &Path, store: &Store) -> Self {
+    pub(crate) fn consume(mut self, data: &Path, store: &Store, format: Format) -> Self {
+        self.is_copy = format >= Format::Four && note_creation(data, store);
         if !self.checkpoint.is_found {
             return self;
         }
@@ -152,6 +158,20 @@ pub(crate) async fn save_shards(
         "wrote its shards to a checkpoint for the next start"
     );
     Ok(())
+}
+
+/// Stores when the file of the store was created. Returns whether it had stored another time.
+fn note_creation(data: &Path, store: &Store) -> bool {
+    let Some(created) = Store::created_at(data) else {
+        return false;
+    };
+    let known: Option<(i64, u32)> = store.get(CREATED).unwrap_or_default();
+    if known != Some(created)
+        && let Err(why) = store.put(CREATED, &created)
+    {
+        tracing::warn!(%why, "the next start may not notice a restored backup");
+    }
+    known.is_some_and(|known| known != created)
 }
 
 fn read_checkpoint(data: &Path, store: &Store, by: &Writer) -> Checkpoint {

@@ -11,7 +11,7 @@ use proto::channel::ChannelKey;
 use proto::deliveries::DeliveryDetails;
 use proto::id::{AppId, GatewayRef};
 use proto::inspection::Answer;
-use proto::message::{Published, Reply, ShardCounts};
+use proto::message::{Published, Reply, Request, ShardCounts};
 use proto::namespace::Namespaces;
 use proto::probe;
 use proto::shard::{Fence, ShardId};
@@ -91,10 +91,12 @@ pub(crate) fn news() -> (mpsc::UnboundedSender<Input>, mpsc::UnboundedReceiver<I
     mpsc::unbounded_channel()
 }
 
-/// Shows for an hour that revocations may be lost.
+/// For how long status says that revocations may be lost.
+const LOSS_SHOWN: Duration = Duration::from_secs(3_600);
+
+/// Shows that revocations may be lost.
 pub(crate) fn report_lost_standings(cause: &str) {
-    let hour = Duration::from_secs(3_600);
-    conditions::raise_for(hour, of_nodes::STANDINGS_AT_RISK, "", cause);
+    conditions::raise_for(LOSS_SHOWN, of_nodes::STANDINGS_AT_RISK, "", cause);
 }
 
 /// The receivers of a worker.
@@ -125,6 +127,9 @@ pub(crate) struct Worker {
     disk: Option<(Log, mpsc::UnboundedSender<Input>)>,
     /// What this round sends to the log.
     for_disk: (Vec<Entry>, Vec<Receipt>),
+    /// The data directory is a copy. Until this time, a gateway that shows that it has a revocable app
+    /// makes that a condition.
+    reports_copy_until: Option<Timestamp>,
     jobs: webhooks::Mailbox,
     /// `None`: the node has no Redis.
     pub(crate) feed: Option<crate::feed::Mailbox>,
@@ -171,6 +176,7 @@ impl Worker {
             for_replicator: Vec::new(),
             disk: None,
             feed: None,
+            reports_copy_until: None,
             jobs,
             for_disk: Default::default(),
             metrics,
@@ -196,6 +202,11 @@ impl Worker {
         self.disk = disk;
         let agreed = Input::Agreed(Arc::clone(&self.known.snapshot.agreed));
         self.handle(self.endpoints().chain(saved).chain([agreed]));
+    }
+
+    /// The data directory is a copy, so it may be a backup that lacks revocations.
+    pub(crate) fn note_copied_directory(&mut self) {
+        self.reports_copy_until = Some(Timestamp::now() + LOSS_SHOWN);
     }
 
     /// The busiest channels of the last period.
@@ -522,6 +533,19 @@ impl Worker {
         }
         let extended = self.known.extend(&self.assignments).map(Input::Leases);
         for input in extended.into_iter().chain(inputs) {
+            if let Input::Request {
+                request: Request::Standings(_),
+                ..
+            } = &input
+                && self
+                    .reports_copy_until
+                    .take()
+                    .is_some_and(|until| now < until)
+            {
+                report_lost_standings(
+                    "the data directory is a copy; if it is a backup, it lacks the later ones",
+                );
+            }
             let input = match input {
                 Input::Synced(receipts) if self.disk.iter().any(|(log, _)| !log.is_whole()) => {
                     Input::LeftOut(receipts)
@@ -575,7 +599,7 @@ impl Worker {
                 self.by_shard.insert(shard, self.metrics.shards.add(shard));
                 self.metrics.shards_owned.inc();
             }
-            ToWorker::StandingsUnknown => report_lost_standings("shards have begun again"),
+            ToWorker::StandingsUnknown => report_lost_standings("shards have lost their last copy"),
             ToWorker::Released(shard) => self.send_to_feed(feed::Input::Released(shard)),
             ToWorker::Stopped(shard) => {
                 self.send_to_feed(feed::Input::Stopped(shard));

@@ -390,7 +390,9 @@ pub fn hidden_name(key: &ChannelKey) -> Option<Arc<str>> {
 fn hide_user(app: &str, channel: &mut Arc<str>) {
     *channel = channel::without_user(channel).into();
     if app == mastodon::app().as_str() {
-        *channel = channel.replace(|c: char| c.is_ascii_digit(), "").into();
+        if !channel.parse().is_ok_and(|name| mastodon::is_shared(&name)) {
+            *channel = channel.replace(|c: char| c.is_ascii_digit(), "").into();
+        }
     } else if let Some(mark) = channel.find('#') {
         // Centrifuge lists the users of a channel after this mark.
         *channel = channel[..=mark].into();

@@ -122,7 +122,6 @@ test("a block ends a member if members are users, and keeps it out", async (t) =
   await revoke(own, "ann", { block_s: 60 });
   const late = await enter();
   assert.deepEqual([member.isServed, await ends(member), late.isServed, await ends(late)], [true, 4009, false, 4009]);
-  assert.match(own.log, /a crash ends all revocations and blocks/);
 });
 
 test("users that keep coming back against a ban or a limit are no outage", async (t) => {

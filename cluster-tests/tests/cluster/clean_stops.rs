@@ -72,9 +72,7 @@ impl Followers {
     async fn expect_next(&mut self, data: &str) -> Result<()> {
         self.publisher.publish("room", data).await?;
         assert_eq!(self.socket.frame().await?["data"], data);
-        let block = self.stream.block().await?;
-        assert!(block.contains(&format!("data: {data}")), "{block}");
-        Ok(())
+        expect_next(&mut self.stream, &format!("data: {data}")).await
     }
 }
 
@@ -120,9 +118,12 @@ async fn all_nodes_are_stopped_one_after_another_and_the_last_keeps_everything()
     followers.expect_next("after").await
 }
 
-/// Checks that this is the next publication of a stream.
+/// Checks that this is the next publication of a stream. After a restart, its new epoch comes first.
 async fn expect_next(stream: &mut EventStream, text: &str) -> Result<()> {
-    let block = stream.block().await?;
+    let mut block = stream.block().await?;
+    if block.starts_with("id: ") && text.starts_with("data: ") {
+        block = stream.block().await?;
+    }
     assert!(block.contains(text), "{text}: {block}");
     Ok(())
 }

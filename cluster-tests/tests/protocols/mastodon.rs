@@ -143,15 +143,15 @@ async fn both_commands_serve_mastodon_and_show_no_content_without_a_token() -> R
     let secret = r#"{"event":"delete","payload":"confidential"}"#;
     for words in [&["mastodon"][..], &["dev", "--mastodon"]] {
         let mut server = instance.serve_by(words, &[]).await?;
-        let mut client = follow(&server, 1, "user").await?;
-        let path = format!(
-            "/admin/channel?app={}&name={}",
-            proto::mastodon::app(),
-            proto::mastodon::channel("1").expect("a timeline")
-        );
-        let event = passes(&instance.redis, "1", &[secret], &mut client).await?;
+        let mut client = follow(&server, 1, "public").await?;
+        let path = |timeline| {
+            let name = proto::mastodon::channel(timeline).expect("a timeline");
+            format!("/admin/channel?app={}&name={name}", proto::mastodon::app())
+        };
+        let event = passes(&instance.redis, "public", &[secret], &mut client).await?;
         assert_eq!(event, "delete");
-        let shown = get(&server.admin, &path).await?;
+        assert_eq!(get(&server.admin, &path("1")).await?.status, 403);
+        let shown = get(&server.admin, &path("public")).await?;
         assert!(shown.json()["latest"][0].is_object(), "{}", shown.body);
         assert!(!shown.body.contains("confidential"), "{}", shown.body);
         let status = get(&server.admin, "/admin/status").await?.json();

@@ -5,6 +5,7 @@
     reason = "shell: signatures and tokens contain the time"
 )]
 
+use std::fs;
 use std::time::Duration;
 
 use anyhow::Result;
@@ -12,7 +13,7 @@ use cluster_tests::bad_disk::BadDisk;
 use cluster_tests::client::{Answer, KEY, SECRET, publish, request, signed_query};
 use cluster_tests::cluster::Cluster;
 use cluster_tests::disk::SmallDisk;
-use cluster_tests::process::Dev;
+use cluster_tests::process::{Dev, run};
 use cluster_tests::single::Single;
 use cluster_tests::{eventually, lasts, skipped};
 use futures_util::future::join_all;
@@ -20,6 +21,9 @@ use gateway_core::token::{Claims, issue};
 use proto::app::Secret;
 use proto::time::UnixTime;
 use rustix::process::Signal;
+
+use super::lost_ends::copy;
+use crate::observation::node_conditions::status_says;
 
 const APP: &str =
     "[[apps]]\nid = 'app-id'\nkey = 'app-key'\nsecret = 'app-secret'\nrevocable_for_s = 600\n";
@@ -140,5 +144,26 @@ async fn a_ban_acts_on_a_full_disk_and_succeeds_when_it_is_written() -> Result<(
     ban(&server, 1).await;
     server.kill().await?;
     assert!(is_banned(&start().await?, 1).await);
+    Ok(())
+}
+
+#[tokio::test]
+async fn status_says_that_a_restored_backup_may_lack_bans() -> Result<()> {
+    const NOTICE: &str = "Revocations and blocks may be lost";
+    let place = Single::new()?;
+    let start = async || Dev::start_command(place.command(APP)?).await;
+    let backup = place.data.with_extension("backup");
+    start().await?.terminate().await?;
+    copy(&place.data, &backup)?;
+    let mut server = start().await?;
+    ban(&server, 1).await;
+    let status = run(["status", "--admin", &server.admin]).await?;
+    assert!(!status.stdout.contains(NOTICE), "{}", status.stdout);
+    server.terminate().await?;
+    fs::remove_dir_all(&place.data)?;
+    fs::rename(&backup, &place.data)?;
+    let server = start().await?;
+    assert!(!is_banned(&server, 1).await);
+    status_says(&server.admin, &[NOTICE, "is a copy"]).await;
     Ok(())
 }

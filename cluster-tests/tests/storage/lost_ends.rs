@@ -45,7 +45,7 @@ async fn resume(server: &Dev, cursor: &str) -> Result<Vec<String>> {
     Ok(received)
 }
 
-fn copy(from: &Path, to: &Path) -> Result<()> {
+pub(super) fn copy(from: &Path, to: &Path) -> Result<()> {
     let status = std::process::Command::new("cp")
         .arg("-a")
         .args([from, to])

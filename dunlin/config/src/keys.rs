@@ -388,7 +388,7 @@ pub(crate) struct MemoryKeys {
 pub(crate) struct NodeKeys {
     /// Seconds for which the cluster waits for a node that has the only copy of a shard on its disk, as after a power cut [default: 600].
     ///
-    /// Applies if any channel is durable; up to 60 s of it apply with only webhooks, and to a node that has stopped as planned. The shard is not served meanwhile. Afterwards its channels begin without history on another node. Idempotency keys last only two minutes, so a request that is repeated after a longer wait may be published twice.
+    /// Applies if any channel is durable, and after a restart of all nodes if a user was ever revoked. Up to 60 s of it apply with only webhooks or revocations, and to a node that has stopped as planned. The shard is not served meanwhile. Afterwards its channels begin without history on another node. Idempotency keys last only two minutes, so a request that is repeated after a longer wait may be published twice.
     #[arg(long, env = "DUNLIN_DISK_WAIT_S", value_name = "SECONDS", value_parser = values::by(values::seconds::<u32>))]
     #[serde(deserialize_with = "written::seconds")]
     pub disk_wait_s: Option<u32>,

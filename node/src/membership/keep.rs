@@ -40,7 +40,8 @@ impl Membership {
             Origin::remove(&self.host.store)?;
             tracing::info!("the cluster has taken over the channels of the single server");
         }
-        Ok(saved.consume(&self.host.config.data, &self.host.store))
+        let host = &self.host;
+        Ok(saved.consume(&host.config.data, &host.store, host.format.get()))
     }
 
     /// Writes shards to the data directory. They must not be served any more.

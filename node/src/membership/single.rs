@@ -150,7 +150,7 @@ impl Single {
                 "it left no checkpoint, so channels that are not durable have lost their history";
             conditions::raise_for(CRASH_SHOWN, of_nodes::SERVER_CRASHED, "", cause);
         }
-        Ok(saved.consume(&self.data, &self.store))
+        Ok(saved.consume(&self.data, &self.store, self.format.get()))
     }
 
     /// Writes shards that are not served any more.

@@ -16,6 +16,7 @@ use redb::{
     Database, DatabaseError, Durability, ReadableDatabase, ReadableTable, StorageBackend,
     TableDefinition, WriteTransaction,
 };
+use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -96,6 +97,15 @@ impl Store {
     /// Whether a directory is the data directory of a node.
     pub(crate) fn is_in(directory: &Path) -> bool {
         directory.join(FILE).exists()
+    }
+
+    /// When the file of a data directory was created, which a copy of it does not keep. `None`: the
+    /// file system does not record that.
+    pub(crate) fn created_at(directory: &Path) -> Option<(i64, u32)> {
+        let (file, wanted) = (directory.join(FILE), StatxFlags::BTIME);
+        let found = statx(CWD, file, AtFlags::empty(), wanted).ok()?;
+        let time = (found.stx_btime.tv_sec, found.stx_btime.tv_nsec);
+        (found.stx_mask & wanted.bits() != 0).then_some(time)
     }
 
     /// Opens a data directory, or creates it.

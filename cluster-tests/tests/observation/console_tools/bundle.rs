@@ -144,7 +144,7 @@ async fn a_bundle_has_all_processes_and_no_secret_or_content() -> Result<()> {
             "gateways/g1/apps.json",
             &["shop", "static_headers", "jwks_url"],
         ),
-        ("gateways/g2/configuration.json", &["postgres://***@"]),
+        ("gateways/g2/configuration.json", &["postgres://127.0.0.1:"]),
     ] {
         let text = unpack(&archive, file).await?;
         assert!(

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use proto::condition::Condition;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
 
 use crate::board::Board;
 use crate::errand::{MissingPeer, Peer};
@@ -114,7 +115,7 @@ fn redact(conditions: &mut [Condition]) {
             } else {
                 cause
             };
-            (with_short_urls(subject), with_short_urls(cause))
+            (with_short_endpoint(subject), with_short_urls(cause))
         });
         condition.causes = causes.collect();
     }
@@ -127,6 +128,40 @@ fn shorten_urls(value: &mut Value) {
         Value::Object(members) => members.values_mut().for_each(shorten_urls),
         _ => {}
     }
+}
+
+/// A webhook without a name of its own is named by the host and path of its URL. Leaves the host, and
+/// four digits of a hash that tell such names apart.
+fn short_name(name: &str) -> String {
+    match name.split_once('/') {
+        Some((host, path)) if !name.contains("://") && !path.starts_with("***") => {
+            let hash = Sha256::digest(name);
+            format!("{host}/***{:02x}{:02x}", hash[0], hash[1])
+        }
+        _ => with_short_urls(name),
+    }
+}
+
+/// The subject of a condition, which may be `endpoint NAME of app ID`.
+fn with_short_endpoint(subject: &str) -> String {
+    let parts = subject
+        .strip_prefix("endpoint ")
+        .and_then(|rest| rest.rsplit_once(" of app "));
+    match parts {
+        Some((name, app)) => format!("endpoint {} of app {app}", short_name(name)),
+        None => with_short_urls(subject),
+    }
+}
+
+fn with_short_labels(metrics: &str) -> String {
+    let mut before = "";
+    let pieces = metrics.split('"').map(|piece| {
+        match std::mem::replace(&mut before, piece).ends_with("endpoint=") {
+            true => short_name(piece),
+            false => with_short_urls(piece),
+        }
+    });
+    Vec::from_iter(pieces).join("\"")
 }
 
 /// Leaves only scheme, host and port of each URL.
@@ -191,13 +226,17 @@ pub fn files(
     for (peer, description) in described {
         // The names of processes have neither dots nor slashes.
         let path = |name: &str| format!("{}s/{}/{name}", peer.role.as_str(), peer.name);
-        let labels = Vec::from_iter(description.metrics.split('"').map(with_short_urls));
+        let mut conditions = description.conditions.clone();
+        redact(&mut conditions);
         files.extend([
             file(&path("process"), &description.process),
-            file(&path("conditions"), &json!(description.conditions)),
+            file(&path("conditions"), &json!(conditions)),
             file(&path("configuration"), &description.configuration),
             file(&path("apps"), &json!(description.apps)),
-            (path("metrics.txt"), escape::printable(&labels.join("\""))),
+            (
+                path("metrics.txt"),
+                escape::printable(&with_short_labels(&description.metrics)),
+            ),
         ]);
     }
     files
@@ -219,11 +258,17 @@ mod tests {
 
     #[test]
     fn no_file_has_the_path_of_a_url() {
-        let url = "https://hooks.example/in/banana";
+        let name = "hooks.example/in/banana";
+        let url = format!("https://{name}");
+        let failing = json!({
+            "name": "webhook_fails", "impact": "risk", "depth": "cause", "summary": "", "step": "",
+            "lasted_s": 1, "count": 1, "causes": { format!("endpoint {name} of app 1"): "refused" },
+        });
         let description = Description {
             configuration: json!({ "proxies": { "connect": url } }),
             apps: vec![json!({ "webhooks": [{ "url": url }] })],
-            metrics: format!("jobs{{endpoint=\"{url}\"}} 1\n"),
+            metrics: format!("jobs{{url=\"{url}\",endpoint=\"{name}\"}} 1\n"),
+            conditions: vec![serde_json::from_value(failing).unwrap()],
             ..Description::default()
         };
         let peer = json!({ "role": "node", "name": "n1" });
@@ -236,6 +281,8 @@ mod tests {
             3,
             "{all}"
         );
+        assert_eq!(all.matches(&short_name(name)).count(), 2, "{all}");
+        assert!(!all.contains("banana"), "{all}");
     }
 
     #[test]

@@ -285,11 +285,14 @@ impl Leadership {
 
         let mut apps = cluster.catalog.entries.values();
         let has_webhooks = apps.any(|app| app.webhooks.is_some() || app.declared.is_some());
-        let limits = WaitLimits::new(
+        let mut limits = WaitLimits::new(
             self.settings.disk_wait,
             self.settings.has_durable,
-            has_webhooks || cluster.has_revocations,
+            has_webhooks,
         );
+        if cluster.has_revocations {
+            limits = limits.with_revocations(self.settings.disk_wait);
+        }
         let seen = NodeObservations {
             out: &out,
             beats: &context.observations.beats,

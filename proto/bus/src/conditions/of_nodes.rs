@@ -189,11 +189,11 @@ kinds! {
     )
     .alert("DunlinNotReady")
     .grace_s(120);
-    /// It lasts for an hour, and only clusters that have had a revocation raise it.
+    /// It lasts for an hour, and needs a revocable app or an earlier revocation.
     STANDINGS_AT_RISK = Kind::new(
         "standings_may_be_lost",
         Impact::Risk,
-        "Shards have lost their last copy, so revocations and blocks may be lost",
+        "Revocations and blocks may be lost",
         "Repeat the revocations and blocks that are still needed.",
     );
     /// Connections between nodes are rejected again and again. The subject is the other address.

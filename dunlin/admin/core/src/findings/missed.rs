@@ -116,7 +116,11 @@ fn state_lost(seen: &ClusterView<'_>) -> Option<Answer> {
     let latest = lost.clone().next()?;
     let together = lost.filter(|entry| latest.at.since(entry.at) < TOGETHER);
     let is_partial = together.clone().all(|entry| entry.is_partial_copy());
-    let number = shards(together.map(|entry| entry.shards()).sum());
+    // After several crashes, the entries name the same shards again.
+    let all = seen
+        .members
+        .map_or(usize::MAX, |members| members.map.sharding.count.into());
+    let number = shards(all.min(together.map(|entry| entry.shards()).sum()));
     let ago = ago(seen.now, latest.at);
     let why = if is_partial {
         format!(

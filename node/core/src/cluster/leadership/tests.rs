@@ -160,3 +160,26 @@ fn an_unfinished_change_of_the_voters_has_a_round_of_its_own() {
     leader.finish(true);
     assert_eq!(leader.next(), None);
 }
+
+#[test]
+fn with_revocations_a_node_that_was_never_heard_is_awaited_like_a_durable_one() {
+    let leader = Leader::new();
+    let out = Unavailable {
+        dead: [node("b", 3), node("c", 4)].into(),
+        ..Default::default()
+    };
+    let seen = NodeObservations {
+        out: &out,
+        beats: &leader.observations.beats,
+        follows_planned_stop: false,
+    };
+    let disk_wait = Duration::from_secs(600);
+    let limits = WaitLimits::new(disk_wait, false, false).with_revocations(disk_wait);
+    let mut outages = Outages::default();
+    for (after_s, names) in [(0, "bc"), (59, "bc"), (60, "c"), (599, "c"), (600, "")] {
+        let now = NOW + Duration::from_secs(after_s);
+        let awaited = outages.awaited(now, limits, &leader.cluster, seen).crashed;
+        let awaited = String::from_iter(awaited.iter().map(|node| node.id.as_str()));
+        assert_eq!(awaited, names, "after {after_s} s");
+    }
+}

@@ -24,19 +24,35 @@ const TOGETHER: Duration = Duration::from_secs(3);
 pub struct WaitLimits {
     stopped: Duration,
     crashed: Duration,
+    /// For a node that has been away since the leader started, as after a power cut.
+    unheard: Duration,
 }
 
 impl WaitLimits {
-    /// For a cluster that waits at most `disk_wait`. A crash leaves only a log on disk.
-    /// `has_log`: it has webhook jobs or standings.
-    pub fn new(disk_wait: Duration, has_durable: bool, has_log: bool) -> Self {
+    /// For a cluster that waits at most `disk_wait`. A crash leaves only durable channels and
+    /// webhook jobs on disk.
+    pub fn new(disk_wait: Duration, has_durable: bool, has_webhooks: bool) -> Self {
         let stopped = disk_wait.min(SHORT_WAIT);
-        let crashed = match (has_durable, has_log) {
+        let crashed = match (has_durable, has_webhooks) {
             (true, _) => disk_wait,
             (false, true) => stopped,
             (false, false) => Duration::ZERO,
         };
-        Self { stopped, crashed }
+        Self {
+            stopped,
+            crashed,
+            unheard: crashed,
+        }
+    }
+
+    /// For a cluster that has revocations. They must survive a crash of all nodes, like durable channels.
+    #[must_use]
+    pub fn with_revocations(self, disk_wait: Duration) -> Self {
+        Self {
+            crashed: self.crashed.max(self.stopped),
+            unheard: disk_wait,
+            ..self
+        }
     }
 }
 
@@ -113,7 +129,9 @@ impl Outages {
             just_stopped: within(patience.stopped.min(TOGETHER))
                 .filter(has_stopped)
                 .collect(),
-            crashed: within(patience.crashed).collect(),
+            crashed: within(patience.crashed)
+                .chain(within(patience.unheard).filter(|node| !is_heard(node)))
+                .collect(),
         }
     }
 }
