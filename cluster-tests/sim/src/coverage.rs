@@ -201,8 +201,6 @@ pub enum Case {
     ExcusedMovingShard,
     /// A gap for publications that were cleared.
     ExcusedCleared,
-    /// A client has a gap, because a branch has expired that was stored before format 4.
-    ExcusedExpiredBranch,
     /// A client has a gap without a message, because a join or leave expired before its gateway had it.
     ExcusedExpiredJoin,
     /// A deposed leader has planned to give up a shard whose row has changed since.

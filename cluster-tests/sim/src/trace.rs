@@ -143,7 +143,6 @@ pub struct Trace {
     pub recorded: HashMap<Position, (Arc<Publication>, Moment)>,
     /// For the entries about inherited publications: when the earlier owner recorded them.
     backdated: HashMap<usize, Moment>,
-    branched: HashMap<Position, Moment>,
     joined: HashMap<Position, Moment>,
     now: Moment,
     step: u64,
@@ -318,14 +317,7 @@ impl Trace {
     /// A channel has a new epoch from this position on. `from` is the epoch that it continues.
     pub fn branch(&mut self, from: Option<Epoch>, at: Position, fence: u64) {
         self.lineage.insert(from, at);
-        let made = self.recorded.get(&at).map_or(self.now, |(_, made)| *made);
-        self.branched.entry(self.lineage.plain(at)).or_insert(made);
         self.heads.entry(at.epoch).or_insert((at.offset, fence));
-    }
-
-    /// When the first branch after the message at this position began to age.
-    pub fn branched_after(&self, message: Position) -> Option<Moment> {
-        self.branched.get(&message).copied()
     }
 
     /// An owner has released or inherited an entry that is no message. Positions in presence channels

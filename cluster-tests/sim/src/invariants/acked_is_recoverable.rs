@@ -89,7 +89,7 @@ pub fn check(trace: &Trace) -> Verdict {
             } => {
                 let now = trace.entries[entry].at;
                 let before = positions.get(&(*connection, *channel));
-                let needless = before.is_some_and(|(at, since)| {
+                let needless = before.is_some_and(|(at, _)| {
                     let missed = Position {
                         epoch: at.epoch,
                         offset: at.offset.next(),
@@ -98,17 +98,11 @@ pub fn check(trace: &Trace) -> Verdict {
                         trace.rules.of(*channel).kept_by_all(),
                         placed_at.get(&missed).copied(),
                     );
-                    let moved = &trace.entries[*since];
-                    let lacked = trace.branched_after(*at).filter(|made| {
-                        centrifuge.contains(connection)
-                            || moved.at <= *made
-                            || matches!(moved.fact, Fact::Gap { gap, .. } if gap.reason != GapReason::Expired)
-                    });
-                    let has_expired =
-                        |made: Option<Moment>| made.is_some() && !is_kept(&limits, *at, gap, made, now);
+                    let has_expired = |made: Option<Moment>| {
+                        made.is_some() && !is_kept(&limits, *at, gap, made, now)
+                    };
                     let joined = trace.joined_after(*at).filter(|_| gap.latest == *at);
                     is_kept(&limits, *at, gap, missed_at, now)
-                        && !(has_expired(lacked) && trace.first_format < proto::format::Format::Four && trace.count(Case::ExcusedExpiredBranch))
                         && !(cleared.get(&at.epoch) >= Some(&at.offset)
                             && trace.count(Case::ExcusedCleared))
                         && !(has_expired(joined) && trace.count(Case::ExcusedExpiredJoin))
