@@ -10,8 +10,9 @@
 //!
 //! A job that has failed twice is sent alone, so that an event which the receiver cannot process
 //! is found and given up. After several failures in a row, the endpoint gets one request at a
-//! time.
+//! time. A retry is [smaller](batching) than the request that failed.
 
+mod batching;
 mod failures;
 mod operating;
 
@@ -28,6 +29,7 @@ use super::dispatcher::{Effect, LastAnswer, Loss, Request};
 use super::endpoints::Target;
 use super::{Failure, Fate, Job, Offer, Settlement};
 use crate::cluster::lease::NODE_LEASE;
+use batching::BatchSize;
 
 /// Most requests at a time.
 const REQUESTS_MAX: usize = 16;
@@ -56,8 +58,9 @@ pub(super) struct Queue {
     lanes: BTreeMap<ShardId, Lane>,
     /// The lanes that are not sending, by the time from which they may.
     ready: BTreeSet<(Timestamp, ShardId)>,
-    /// The lanes of each request.
-    requests: BTreeMap<u64, Vec<ShardId>>,
+    /// When each request began, and its lanes.
+    requests: BTreeMap<u64, (Timestamp, Vec<ShardId>)>,
+    batch_size: BatchSize,
     failed: VecDeque<Offer>,
     pub(super) bytes: usize,
     pub(super) failed_bytes: usize,
@@ -123,6 +126,7 @@ impl Queue {
             lanes: BTreeMap::new(),
             ready: BTreeSet::new(),
             requests: BTreeMap::new(),
+            batch_size: BatchSize::default(),
             failed: VecDeque::new(),
             bytes: 0,
             failed_bytes: 0,
@@ -225,7 +229,7 @@ impl Queue {
     pub(super) fn request(&mut self, now: Timestamp) -> Option<Request> {
         self.due().filter(|due| *due <= now)?;
         let target = Arc::clone(self.target.as_ref()?);
-        let most = target.endpoint.batch_events_max.max(1) as usize;
+        let most = self.batch_size.events_max(now, &target.endpoint);
         self.requested += 1;
         let (mut events, mut shards, mut bytes) = (Vec::new(), Vec::new(), 0);
         let mut since = now;
@@ -255,7 +259,7 @@ impl Queue {
             self.ready.pop_first();
             shards.push(shard);
         }
-        self.requests.insert(self.requested, shards);
+        self.requests.insert(self.requested, (now, shards));
         let secret = self.secret % target.secrets.len();
         Some(Request {
             number: self.requested,
@@ -274,7 +278,8 @@ impl Queue {
         result: Result<(), Response>,
         effects: &mut Vec<Effect>,
     ) {
-        let mut shards = self.requests.remove(&request.number).unwrap_or_default();
+        let begun = self.requests.remove(&request.number);
+        let (began, mut shards) = begun.unwrap_or((now, Vec::new()));
         // Others have left this node meanwhile.
         shards.retain(|shard| {
             self.lanes
@@ -282,9 +287,14 @@ impl Queue {
                 .and_then(|lane| lane.sending)
                 .is_some_and(|(its, _)| its == request.number)
         });
+        let (events, endpoint) = (request.events.len(), &request.target.endpoint);
         match result {
-            Ok(()) => self.accept(now, &shards, effects),
+            Ok(()) => {
+                self.batch_size.accepted(events, now.since(began), endpoint);
+                self.accept(now, &shards, effects);
+            }
             Err(response) => {
+                self.batch_size.failed(now, events);
                 self.secret = request.secret + usize::from(response.status.is_some());
                 self.note_failure(now, &shards, &response);
                 for shard in shards {

@@ -308,6 +308,49 @@ fn an_endpoint_that_is_away_for_ten_minutes_gets_everything_and_delays_no_other(
     assert!(!rig.operate(JobAction::List, None).endpoints[0].unreachable);
 }
 
+/// A receiver that works in parallel, and needs `event_ms` for each event of a request. 200 events
+/// come at once, and then one each second. Returns the longest wait of these, and the size of a last batch.
+fn after_burst(event_ms: u64) -> (u64, usize) {
+    let mut rig = Rig::default().with(&["slow"]);
+    let (mut running, mut arrived, mut size) = (Vec::new(), BTreeMap::new(), 0);
+    (0..200).for_each(|number| rig.offer(number, number));
+    for now in (50..=150_000_u64).step_by(50) {
+        rig.now = now;
+        let second = (now / 1_000) as u32;
+        if now.is_multiple_of(1_000) && second <= 60 {
+            rig.offer(200 + second, 200 + second);
+        } else if now == 149_000 {
+            (0..20).for_each(|number| rig.offer(number, number));
+        }
+        rig.dispatcher.send(Timestamp(now), &mut rig.effects);
+        for effect in std::mem::take(&mut rig.effects) {
+            if let Effect::Send(request) = effect {
+                size = request.events.len();
+                let took = size as u64 * event_ms;
+                running.push((now + took.min(4_000), took < 4_000, request));
+            }
+        }
+        for (_, is_in_time, request) in running.extract_if(.., |(end, ..)| *end <= now) {
+            rig.answer(request, |_, _| is_in_time.then_some(200));
+        }
+        for number in rig.received.remove("slow").unwrap_or_default() {
+            arrived.entry(number).or_insert(now);
+        }
+    }
+    assert_eq!(arrived.len(), 260, "with {event_ms} ms for each event");
+    let waits = (1..=60).map(|second| arrived[&(200 + second)] - u64::from(second) * 1_000);
+    (waits.max().unwrap(), size)
+}
+
+#[test]
+fn a_burst_delays_a_slow_receiver_for_seconds_and_it_gets_batches_again() {
+    for event_ms in [10, 200, 250, 500, 1_000] {
+        let (wait_ms, size) = after_burst(event_ms);
+        assert!(wait_ms < 30_000, "{wait_ms} ms with {event_ms} ms");
+        assert_eq!(size, 20);
+    }
+}
+
 #[test]
 fn an_endpoint_gets_no_request_while_it_asks_to_wait_up_to_a_limit() {
     for (asked, is_retried, waited) in [(60, false, 60), (u64::MAX, false, 600), (60, true, 11)] {
