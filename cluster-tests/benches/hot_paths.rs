@@ -134,6 +134,8 @@ fn publish_at_owner(bencher: Bencher<'_, '_>) {
         since: Since::Now,
         version: 1,
         is_counted: false,
+        bytes_max: None,
+        is_signed: false,
     };
     let input = Input::Request {
         from: gateway.clone(),

@@ -29,7 +29,7 @@ pub struct Flood {
     requests: usize,
     /// Requests that were answered with 200.
     pub accepted: usize,
-    /// Requests that were answered with `overloaded`.
+    /// Requests that were refused for lack of memory.
     pub refused: usize,
 }
 
@@ -142,7 +142,8 @@ impl Flood {
         if answer.status == 200 {
             self.accepted += 1;
         } else {
-            ensure!(answer.code() == "overloaded", "{answer:?}");
+            let is_of_key = !headers.is_empty() && answer.code() == "idempotency_full";
+            ensure!(answer.code() == "overloaded" || is_of_key, "{answer:?}");
             self.refused += 1;
         }
         self.requests += 1;

@@ -11,7 +11,7 @@
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -75,11 +75,14 @@ impl Drop for Task {
 #[derive(Debug, Clone, Copy, Default)]
 struct Flow {
     stalled: bool,
+    /// The time that each byte takes.
+    byte_time: Duration,
     delay: Duration,
 }
 
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Default)]
 struct TcpFaults {
+    to_clients: Arc<AtomicUsize>,
     ways: PerDirection<Flow>,
     /// How often all connections have been cut.
     cuts: u64,
@@ -142,6 +145,17 @@ impl TcpProxy {
     /// Delays all data in this direction.
     pub fn delay(&self, way: Direction, delay: Duration) {
         self.change(|faults| faults.ways.set(way, |flow| flow.delay = delay));
+    }
+
+    /// Limits the rate of each connection in this direction.
+    pub fn throttle(&self, way: Direction, bytes_per_s: u32) {
+        let byte_time = Duration::from_secs(1) / bytes_per_s;
+        self.change(|faults| faults.ways.set(way, |flow| flow.byte_time = byte_time));
+    }
+
+    /// The bytes that it has written to its clients.
+    pub fn bytes_to_clients(&self) -> usize {
+        self.faults.borrow().to_clients.load(Ordering::Relaxed)
     }
 
     /// Closes all present connections.
@@ -220,10 +234,18 @@ async fn pump(
         }
     };
     let writing = async move {
+        let mut free_at = Instant::now();
         while let Some((due, piece)) = late.recv().await {
-            tokio::time::sleep_until(due).await;
+            free_at = free_at.max(due) + faults.borrow().flow(way).byte_time * piece.len() as u32;
+            tokio::time::sleep_until(free_at).await;
             faults.wait_for(|faults| !faults.flow(way).stalled).await?;
             to.write_all(&piece).await?;
+            if way == Direction::ToClient {
+                faults
+                    .borrow()
+                    .to_clients
+                    .fetch_add(piece.len(), Ordering::Relaxed);
+            }
         }
         anyhow::Ok(())
     };

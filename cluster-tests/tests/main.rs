@@ -18,6 +18,7 @@ mod channels {
     mod batches;
     mod cache;
     mod client_events;
+    mod crowds;
     mod delivery;
     mod history;
     mod idempotency;

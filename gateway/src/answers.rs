@@ -52,6 +52,15 @@ impl AnswerRoom {
         self.reservation.grow(COPIES * bytes).await
     }
 
+    /// Encodes the answer for a client's outbox. It counts there, so a client that does not read cannot
+    /// keep this room from others.
+    pub(crate) async fn encode_for_outbox(
+        self,
+        encode: impl FnOnce() -> Bytes + Send + 'static,
+    ) -> Bytes {
+        compute(self.bytes, encode).await
+    }
+
     /// Encodes the answer. The bytes count until they are written.
     pub(crate) async fn encode<T: AsRef<[u8]> + Send + 'static>(
         mut self,

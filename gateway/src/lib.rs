@@ -25,6 +25,8 @@ mod answers;
 mod backends;
 mod body;
 mod bridge;
+#[expect(clippy::disallowed_methods, reason = "shell: pauses between rounds")]
+mod budget;
 mod config;
 #[expect(
     clippy::disallowed_methods,

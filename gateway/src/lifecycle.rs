@@ -211,6 +211,7 @@ async fn serve(
         histories: histories.clone(),
         tokens: tokens.clone(),
         users: users.clone(),
+        budget: mesh.budget(),
         book: Arc::clone(&book.borrow()),
     };
     for number in 0..config.workers.clamp(1, core::workers::WORKERS_MAX) {
@@ -263,6 +264,8 @@ async fn serve(
     let mut background = JoinSet::new();
     let client = Client::new(config.proxies.clone());
     background.spawn(tokens.keep_fresh(client, config.apps.clone(), Arc::clone(&metrics)));
+    let of_workers = workers.iter().map(worker::Handle::access).collect();
+    background.spawn(mesh.budget().enforce(of_workers));
     let routes = Arc::new(server::Routes::new(frontends.clone(), context));
     let mailboxes: Vec<_> = workers.iter().map(worker::Handle::mailbox).collect();
     for frontend in frontends.iter() {

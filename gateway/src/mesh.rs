@@ -26,6 +26,7 @@ use standings::StandingsOutput;
 use tokio::sync::{mpsc, watch};
 
 use crate::admission::SharedAdmission;
+use crate::budget::{self, Budget};
 use crate::config::Config;
 use crate::core::edge::{BEAT, Edge, Effect, Input};
 use crate::core::requests::batches;
@@ -74,6 +75,7 @@ pub(crate) struct Mesh {
     inboxes: Inboxes,
     handle: Handle,
     edge: Edge,
+    memory: budget::Part,
     senders: Senders,
     /// The rules that the workers have.
     book: Arc<RuleBook>,
@@ -103,6 +105,11 @@ impl Mesh {
     /// The standings of users.
     pub(crate) fn standings(&self) -> watch::Receiver<Arc<Standings>> {
         self.standings.subscribe()
+    }
+
+    /// The budget that the edge shares with the workers.
+    pub(crate) fn budget(&self) -> Budget {
+        self.memory.budget().clone()
     }
 
     /// Admits clients.
@@ -297,6 +304,7 @@ impl Mesh {
         workers: &[Mailbox],
     ) -> Result<(), Error> {
         self.output.set_format(self.edge.format());
+        self.memory.set(self.edge.memory());
         if !Arc::ptr_eq(&self.book, self.edge.rules()) {
             self.book = Arc::clone(self.edge.rules());
             self.output.set_book(&self.book);

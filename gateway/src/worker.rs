@@ -23,6 +23,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::MissedTickBehavior;
 
 use crate::admission::ConnectionPermit;
+use crate::budget::Budget;
 use crate::config::Config;
 use crate::core::worker::{NewClient, Remote};
 use crate::core::workers::WorkerId;
@@ -144,6 +145,7 @@ pub(crate) struct Environment {
     pub(crate) histories: Histories,
     pub(crate) tokens: Tokens,
     pub(crate) users: crate::core::admission::users::UserCounts,
+    pub(crate) budget: Budget,
     /// The rules at the start. The mesh sends later ones.
     pub(crate) book: Arc<proto::rules::RuleBook>,
 }

@@ -9,7 +9,7 @@ use proto::pace::Pace;
 use proto::time::Timestamp;
 use proto_bus::conditions::{self, of_nodes};
 
-use crate::core::budget::{Budget, Pressure, Schedule, Summary, Usage};
+use crate::core::budget::{Budget, Kind, Pressure, Schedule, Summary, Usage};
 use crate::metrics::MemoryMetrics;
 
 /// How often the conditions of a lack of memory are raised again.
@@ -42,6 +42,7 @@ struct State {
     shown: Usage,
     show: Pace,
     raise_evictions: Pace,
+    raise_default_evictions: Pace,
     raise_refusals: Pace,
 }
 
@@ -64,6 +65,7 @@ impl Memory {
             shown: Usage::default(),
             show: Pace::new(SHOW_EVERY),
             raise_evictions: Pace::new(RAISE_EVERY),
+            raise_default_evictions: Pace::new(RAISE_EVERY),
             raise_refusals: Pace::new(RAISE_EVERY),
         };
         Self(Arc::new(SharedBudget {
@@ -101,9 +103,7 @@ impl Reporter {
         let shared = &*self.shared;
         let state = &mut *shared.state.lock().unwrap_or_else(PoisonError::into_inner);
         let pressure = state.budget.report(self.task, usage);
-        self.was_short = state.budget.is_evicting()
-            || !pressure.of_clients.is_none()
-            || !pressure.of_commands.is_none();
+        self.was_short = state.budget.is_short();
         shared.is_short.store(self.was_short, Ordering::Relaxed);
         if state.show.allows(now) {
             shared.metrics.show(&state.shown, state.budget.usage());
@@ -131,7 +131,36 @@ impl State {
             );
             conditions::raise_for(EVICTIONS_LAST, of_nodes::MEMORY_EVICTING, "", cause);
         }
-        if !self.budget.refused_clients().is_none() && self.raise_refusals.allows(now) {
+        if let Some(apps) = self.budget.evicts_default_history()
+            && self.raise_default_evictions.allows(now)
+        {
+            let with_history = usage.accounts().filter_map(|(app, account)| {
+                Some((
+                    account.get(Kind::Durable),
+                    app.filter(|app| apps.contains(app))?,
+                ))
+            });
+            let largest = with_history.max();
+            let largest = largest.map(|(_, app)| format!("; the app {app} has the most"));
+            let cause = format!(
+                "durable history gives way to new publications in a budget of {}, so clients that resume may get a gap{}",
+                mebibytes(budget_bytes),
+                largest.unwrap_or_default(),
+            );
+            conditions::raise_for(EVICTIONS_LAST, of_nodes::DURABLE_EVICTING, "", cause);
+        }
+        let (refused, partly) = (self.budget.refused(), self.budget.partly_refused());
+        let kinds = [
+            (of_nodes::MEMORY_FULL, refused),
+            (of_nodes::MEMORY_FULL_FOR_CLIENTS, &partly.anonymous),
+            (of_nodes::MEMORY_FULL_FOR_KEYS, &partly.keys),
+        ];
+        // The first includes the others.
+        let kinds = kinds
+            .into_iter()
+            .take(if refused.is_none() { 3 } else { 1 });
+        let mut kinds = kinds.filter(|(_, apps)| !apps.is_none()).peekable();
+        if kinds.peek().is_some() && self.raise_refusals.allows(now) {
             let largest = Summary::of(usage).most_pinned.map(|(app, kind)| {
                 format!(
                     "; the largest user is the app {app}, with the kind \"{}\"",
@@ -144,12 +173,9 @@ impl State {
                 mebibytes(budget_bytes),
                 largest.unwrap_or_default(),
             );
-            let kind = if self.budget.refused().is_none() {
-                of_nodes::MEMORY_FULL_FOR_CLIENTS
-            } else {
-                of_nodes::MEMORY_FULL
-            };
-            conditions::raise_for(REFUSALS_LAST, kind, "", cause);
+            for (kind, _) in kinds {
+                conditions::raise_for(REFUSALS_LAST, kind, "", &cause);
+            }
         }
     }
 }

@@ -99,6 +99,8 @@ fn join(fence: u64, version: u64) -> Request {
         since: Since::Now,
         version,
         is_counted: false,
+        bytes_max: None,
+        is_signed: false,
     })
 }
 

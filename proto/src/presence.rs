@@ -105,7 +105,15 @@ impl Change {
 
 /// The users of a channel by id, each with the information that its first connection gave.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Users(BTreeMap<Arc<str>, Option<Arc<str>>>);
+pub struct Users {
+    by_id: BTreeMap<Arc<str>, Option<Arc<str>>>,
+    bytes: usize,
+}
+
+/// The memory of a user in a list.
+fn listed_bytes(id: &str, info: Option<&str>) -> usize {
+    96 + id.len() + info.map_or(0, str::len)
+}
 
 impl Users {
     /// Applies a change. Returns whether the set of users has changed.
@@ -118,36 +126,46 @@ impl Users {
 
     /// Adds a user, unless it is present.
     pub fn insert(&mut self, user: &User) -> bool {
-        let is_new = !self.0.contains_key(&user.id);
+        let is_new = !self.by_id.contains_key(&user.id);
         if is_new {
-            self.0.insert(Arc::clone(&user.id), user.info.clone());
+            self.bytes += listed_bytes(&user.id, user.info.as_deref());
+            self.by_id.insert(Arc::clone(&user.id), user.info.clone());
         }
         is_new
     }
 
     /// Removes a user.
     pub fn remove(&mut self, id: &str) -> bool {
-        self.0.remove(id).is_some()
+        let info = self.by_id.remove(id);
+        self.bytes -= info
+            .as_ref()
+            .map_or(0, |it| listed_bytes(id, it.as_deref()));
+        info.is_some()
+    }
+
+    /// The memory of the list.
+    pub fn bytes(&self) -> usize {
+        self.bytes
     }
 
     /// Whether a user is present.
     pub fn contains(&self, id: &str) -> bool {
-        self.0.contains_key(id)
+        self.by_id.contains_key(id)
     }
 
     /// Number of users.
     pub fn len(&self) -> usize {
-        self.0.len()
+        self.by_id.len()
     }
 
     /// Whether there are no users.
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.by_id.is_empty()
     }
 
     /// The users, in order of their ids.
     pub fn iter(&self) -> impl Iterator<Item = User> {
-        self.0.iter().map(|(id, info)| User {
+        self.by_id.iter().map(|(id, info)| User {
             id: Arc::clone(id),
             info: info.clone(),
         })
@@ -156,7 +174,12 @@ impl Users {
 
 impl FromIterator<User> for Users {
     fn from_iter<T: IntoIterator<Item = User>>(users: T) -> Self {
-        Self(users.into_iter().map(|user| (user.id, user.info)).collect())
+        let by_id = BTreeMap::from_iter(users.into_iter().map(|user| (user.id, user.info)));
+        let sizes = by_id
+            .iter()
+            .map(|(id, info)| listed_bytes(id, info.as_deref()));
+        let bytes = sizes.sum();
+        Self { by_id, bytes }
     }
 }
 

@@ -26,6 +26,8 @@ pub struct ChannelRules<'a> {
     pub standby: Standby,
     /// Whether publications are acknowledged only when they are on disk.
     pub is_durable: bool,
+    /// Whether its namespace states that, in place of the default for all channels.
+    pub asks_for_disk: bool,
     /// What happens to its slow clients.
     pub slow: Slow,
     /// What clients may get of its history.
@@ -81,6 +83,7 @@ impl Namespaces {
             is_durable: namespace.map_or(self.is_durable_by_default(), |namespace| {
                 self.makes_durable(namespace)
             }) && !key.channel.is_of_hashed_session(),
+            asks_for_disk: namespace.is_some_and(|namespace| namespace.is_durable),
             slow: namespace.map_or(Slow::default(), |namespace| namespace.slow),
             client_history: match namespace {
                 _ if key.channel.as_str().starts_with('$') && self.hiding_entry(key).is_some() => {

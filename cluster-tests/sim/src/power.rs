@@ -224,6 +224,8 @@ impl World {
                 since,
                 version,
                 is_counted: false,
+                bytes_max: None,
+                is_signed: false,
             };
             self.request(&mut server, shard, Request::Join(join))?;
         }

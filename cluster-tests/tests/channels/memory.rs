@@ -1,14 +1,22 @@
 //! Servers with little memory under floods of valid requests, beside a small app.
 
+use std::time::Duration;
+
 use anyhow::Result;
-use cluster_tests::client::{get, metric, metric_in};
+use cluster_tests::client::{
+    KEY, Pusher, SECRET, get, metric, metric_in, post_event_with, publish,
+};
 use cluster_tests::cluster::Cluster;
-use cluster_tests::eventually;
 use cluster_tests::flood::{self, Flood};
 use cluster_tests::memory::{Cgroup, check_peak};
 use cluster_tests::process::Dev;
 use cluster_tests::single::{AbsentClient, Single};
+use cluster_tests::{eventually, lasts, pace};
+use gateway::protocol::pusher::auth;
+use proto::app::Secret;
+use serde_json::json;
 
+use crate::observation::node_conditions::status_says;
 use crate::observation::process_conditions::{has_subjects, status_names};
 
 const BUDGET: [&str; 2] = ["--memory-budget", "32MiB"];
@@ -82,19 +90,115 @@ async fn floods_of_all_kinds_stay_within_the_budget_and_spare_a_small_app() -> R
 
 #[tokio::test]
 async fn a_full_durable_server_starts_again_within_its_budget() -> Result<()> {
+    const NEVER_EVICTED: &str = "[[namespaces]]\nmatch = '*'\nack = 'disk'\n";
     let place = Single::new()?;
-    let mut server = start(&place, "durable = true\n").await?;
+    let mut server = start(&place, NEVER_EVICTED).await?;
     let absent = AbsentClient::from(&place.clients, "quiet").await?;
     let mut flood = Flood::new(&place.clients);
     flood.large(5 * BUDGET_MIB).await?;
     check_peak(&server, PEAK_MIB)?;
     server.kill().await?;
 
-    let server = start(&place, "durable = true\n").await?;
+    let server = start(&place, NEVER_EVICTED).await?;
     flood.large(5 * BUDGET_MIB).await?;
     check_peak(&server, PEAK_MIB)?;
     assert!(flood.accepted > 10 && flood.refused > 0, "{flood:?}");
     assert!(absent.resumes(&place.clients).await?);
+    Ok(())
+}
+
+#[tokio::test]
+async fn history_that_is_durable_by_default_gives_way_and_a_start_loses_nothing_more() -> Result<()>
+{
+    let place = Single::new()?;
+    let mut server = start(&place, "durable = true\n").await?;
+    let absent = AbsentClient::from(&place.clients, "quiet").await?;
+    let mut flood = Flood::new(&place.clients);
+    flood.large(3 * BUDGET_MIB).await?;
+    assert_eq!(flood.refused, 0, "{flood:?}");
+    check_peak(&server, PEAK_MIB)?;
+    let texts = ["Durable history is shorter", "the app flood has the most"];
+    status_says(&server.admin, &texts).await;
+    let kept_mib = async |server: &Dev| {
+        let bytes = metric(server, "dunlin_memory_used_bytes", &[OF_FLOOD, "durable"]).await;
+        Some(bytes.ok()? as usize >> 20)
+    };
+    // The gauge follows within two seconds, and the write of the last eviction precedes this one.
+    lasts(Duration::from_secs(2)).await;
+    publish(&server, "small", "e", "x").await?;
+    let before = kept_mib(&server).await;
+    assert!(before >= Some(BUDGET_MIB / 2), "{before:?}");
+    server.kill().await?;
+
+    let server = start(&place, "durable = true\n").await?;
+    let is_same = async || (kept_mib(&server).await?.abs_diff(before?) <= 1).then_some(());
+    eventually("the same history", is_same).await;
+    let evicted = metric(&server, "dunlin_memory_evicted_bytes_total", &[OF_FLOOD]).await;
+    assert!(evicted.is_err(), "the start has evicted {evicted:?}");
+    assert!(absent.resumes(&place.clients).await?);
+    Ok(())
+}
+
+#[tokio::test]
+async fn keys_that_fill_the_budget_stop_only_new_keys() -> Result<()> {
+    let place = Single::new()?;
+    let server = place.start("memory_budget = '16MiB'").await?;
+    let channels = Vec::from_iter((0..100).map(|number| format!("user-{number}")));
+    let event = json!({ "name": "e", "channels": channels, "data": "x" });
+    let with_key = async |number: usize| {
+        let header = format!("idempotency-key: {number}\r\n");
+        post_event_with(&place.clients, &header, &event).await
+    };
+    let mut accepted = 0;
+    while accepted < 1_000 && with_key(accepted).await?.status == 200 {
+        accepted += 1;
+    }
+    assert!((400..600).contains(&accepted), "{accepted} have 25 KB each");
+    assert_eq!(with_key(1_000).await?.code(), "idempotency_full");
+    assert_eq!(with_key(0).await?.status, 200, "no key is forgotten");
+    let mut newcomer = Pusher::connect(&server).await?;
+    newcomer.subscribe("new").await?;
+    publish(&server, "new", "e", "without a key").await?;
+    assert_eq!(newcomer.frame().await?["data"], "without a key");
+    status_says(&server.admin, &["new idempotency keys"]).await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn anonymous_clients_leave_a_node_room_for_those_with_a_signature() -> Result<()> {
+    let place = Single::new()?;
+    let server = place.start("memory_budget = '16MiB'").await?;
+    let subscribe = |data| json!({ "event": "pusher:subscribe", "data": data });
+    let is_full = async || {
+        let refusals = metric(&server, "dunlin_memory_refusals_total", &["app-id"]).await;
+        refusals.is_ok()
+    };
+    let mut anonymous = Vec::new();
+    while !is_full().await {
+        assert!(anonymous.len() < 200, "the node has refused nothing");
+        let mut client = Pusher::connect(&server).await?;
+        for number in 0..100 {
+            let channel = format!("{}-{number:0>170}", client.socket_id);
+            client
+                .send(&subscribe(json!({ "channel": channel })))
+                .await?;
+        }
+        anonymous.push(client);
+        pace(Duration::from_millis(30)).await;
+    }
+    let mut signed = Pusher::connect(&server).await?;
+    let (id, name) = (signed.socket_id.parse()?, "private-a".parse()?);
+    let signature = auth::channel_signature(&Secret::new(SECRET), id, &name, None);
+    let data = json!({ "channel": "private-a", "auth": format!("{KEY}:{signature}") });
+    signed.send(&subscribe(data)).await?;
+    let answer = signed.frame().await?;
+    assert_eq!(answer["event"], "pusher_internal:subscription_succeeded");
+    signed.subscribe("public").await?;
+    status_says(
+        &server.admin,
+        &["new channels, members and messages of clients"],
+    )
+    .await;
     Ok(())
 }
 

@@ -139,6 +139,7 @@ fn log_limits(limits: &Limits, outbox: &OutboxLimits) {
         connections_max = limits.admission.connections_max,
         outbox_bytes_total_max = outbox.total_bytes_max,
         send_buffer_bytes,
+        clients_mib = (limits.shares.memory).map(|_| limits.shares.budget_bytes >> 20),
         window_bytes_max = limits.shares.window_bytes,
         in_flight_bytes_max = limits.shares.in_flight_bytes,
         "limits of the gateway"

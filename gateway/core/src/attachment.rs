@@ -24,8 +24,9 @@ use proto::publication::Publication;
 use proto::time::Timestamp;
 
 use crate::branches::{self, Excerpt};
+use crate::memory::{EDGE_CHANNEL_BYTES, PRESENCE_BYTES};
 use crate::retained::Retained;
-use crate::step::{FollowId, Place, Step};
+use crate::step::{Delay, FollowId, Place, Step};
 use crate::workers::{WorkerId, Workers};
 use cache::Cache;
 use counting::Counting;
@@ -60,6 +61,8 @@ pub(crate) struct Attachment {
     counting: Option<Box<Counting>>,
     /// When to leave the channel if no worker follows it by then.
     pub(crate) leave_at: Option<Timestamp>,
+    /// The bytes that the edge has counted for it, and whether as those of a followed channel.
+    pub(crate) counted: (u32, bool),
 }
 
 impl Attachment {
@@ -86,6 +89,13 @@ impl Attachment {
         );
     }
 
+    /// Its memory, without the window, which has a limit of its own.
+    pub(crate) fn bytes(&self) -> usize {
+        let members = (self.presence.as_ref()).map_or(0, |it| PRESENCE_BYTES + it.roster.bytes());
+        // Workers have the retained publication in their encodings too.
+        EDGE_CHANNEL_BYTES + members + 2 * self.stream.kept_bytes() + self.early.bytes()
+    }
+
     /// The position of the channel at this gateway.
     pub(crate) fn position(&self) -> Option<Position> {
         self.stream.position()
@@ -98,6 +108,12 @@ impl Attachment {
 
     pub(crate) fn is_followed(&self) -> bool {
         self.stream.followers.count() > 0
+    }
+
+    /// The step that tells all followers why they wait.
+    pub(crate) fn delayed(&self, cause: Delay) -> Step {
+        let workers = self.stream.followers.all();
+        Step::Delayed { workers, cause }
     }
 
     /// Removes everything up to and including this offset from the window.
@@ -175,6 +191,11 @@ impl Attachment {
     /// new version.
     pub(crate) fn restate(&mut self) -> Ask {
         self.join.restate()
+    }
+
+    /// The unanswered join will be replaced later, so early publications need not be kept.
+    pub(crate) fn defer(&mut self) {
+        self.join.is_deferred = true;
     }
 
     /// The version of the unanswered join.
@@ -411,7 +432,7 @@ impl Attachment {
 
     /// Keeps a publication that cannot be delivered yet, and asks for those before it.
     fn hold(&mut self, epoch: Epoch, publication: Arc<Publication>) -> Ask {
-        if !self.early.insert(epoch, publication) {
+        if self.join.is_deferred || !self.early.insert(epoch, publication) {
             self.join.distrust_answer();
         }
         self.join.fall_behind()

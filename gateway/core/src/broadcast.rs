@@ -19,6 +19,9 @@ use crate::protocol;
 use crate::protocol::{CloseReason, Encoded, Encoding};
 use crate::retained::Retained;
 
+/// The bytes of one [place](Broadcast::places) in a queue.
+pub(crate) const PLACE_BYTES: usize = 2_048;
+
 pub use proto::content::ORDER;
 
 /// A step of a channel, and its encodings.
@@ -198,7 +201,7 @@ impl Broadcast {
     /// places then holds 8 MiB at most.
     pub fn places(&self) -> usize {
         match &self.content {
-            Content::Publication(publication) => 1 + publication.bytes() / 2_048,
+            Content::Publication(publication) => 1 + publication.bytes() / PLACE_BYTES,
             _ => 1,
         }
     }

@@ -13,6 +13,7 @@
 //! | `uplinks`, `presence` | numbered publishes, and the members of this gateway |
 //! | `channels` | an attachment for each followed channel, and the digests |
 //! | `joins`, `passes`, `querying` | unanswered requests about channels; `following` connects them |
+//! | `allowances` | which of them may bring content |
 //! | `copying` | the standings of users, and the leases on them |
 //! | `beats`, `probing`, `asking` | reports to nodes, probes, and questions of operators |
 
@@ -38,6 +39,7 @@ use crate::prober::{Prober, Record};
 use crate::standings::Standings;
 use crate::step::Step;
 use crate::uplink::{Action, Order, Ticket};
+use allowances::Allowances;
 use asking::Inspections;
 use beats::Beats;
 use channels::Channels;
@@ -56,6 +58,7 @@ use probing::Probing;
 use querying::Queries;
 use uplinks::Uplinks;
 
+mod allowances;
 mod asking;
 mod beats;
 mod channels;
@@ -100,6 +103,7 @@ pub struct Edge {
     joins: Joins,
     passes: Passes,
     queries: Queries,
+    allowances: Allowances,
     inspections: Inspections,
     beats: Beats,
     probing: Probing,
@@ -127,11 +131,12 @@ impl Edge {
             owners: Owners::new(map),
             nodes: Nodes::default(),
             uplinks: Uplinks::new(shards),
-            channels: Channels::new(shards, Shares::of(None).window_bytes),
+            channels: Channels::new(shards, &Shares::of(None)),
             deferred: DeferredFollows::new(),
             joins: Joins::default(),
             passes: Passes::new(shards),
             queries: Queries::default(),
+            allowances: Allowances::default(),
             inspections: Inspections::default(),
             beats: Beats::new(shards),
             probing: Probing::default(),
@@ -161,16 +166,15 @@ impl Edge {
         self
     }
 
-    /// Sets the bytes of the windows of all channels, beyond which they reach back less far. Call
-    /// it before the first input.
+    /// Sets the bytes for windows and for channels without subscribers. Call it before the first input.
     #[must_use]
-    pub fn with_window_bytes(mut self, bytes_max: usize) -> Self {
+    pub fn with_shares(mut self, shares: &Shares) -> Self {
         assert_eq!(
             self.channels(),
             0,
             "the limit is set before the first follow"
         );
-        self.channels = Channels::new(self.shards(), bytes_max);
+        self.channels = Channels::new(self.shards(), shares);
         self
     }
 
@@ -213,6 +217,7 @@ impl Edge {
                 cursor,
             } => self.following(now, effects).resume(worker, key, cursor),
             Input::Renew { key } => self.following(now, effects).renew(key),
+            Input::Sign { key } => self.following(now, effects).sign(key),
             Input::Unfollow { worker, key } => self.following(now, effects).unfollow(worker, key),
             Input::Enter {
                 place,
@@ -313,8 +318,10 @@ impl Edge {
                 self.copying.confirm(now, &self.owners, effects);
             }
             Input::Message(message) => {
-                let makes_room = matches!(message, Message::Replies(_)) && self.joins.is_blocked;
+                let has_replies = matches!(message, Message::Replies(_));
+                let was_blocked = self.joins.is_blocked;
                 self.receive(now, message, effects);
+                let makes_room = has_replies && (was_blocked || self.allowances.has_waiting());
                 if makes_room || self.has_new_owner {
                     self.send_joins(now, self.quota, effects);
                 }
@@ -418,6 +425,11 @@ impl Edge {
     /// The number of channels that are followed, or were until recently.
     pub fn channels(&self) -> usize {
         self.channels.count()
+    }
+
+    /// The bytes that count against the [budget](crate::memory).
+    pub fn memory(&self) -> usize {
+        self.channels.followed_bytes()
     }
 
     /// The number of channels with a subscriber at any worker, without the internal ones.
@@ -599,7 +611,7 @@ impl Edge {
                 ..
             } = &mut following;
             match timer {
-                Timer::Join(version) => joins.repeat(context, version),
+                Timer::Join(version) => joins.repeat(context, channels, version),
                 Timer::Query(id) => queries.repeat(context, channels, id),
                 Timer::Roster(channel) => queries.ask_for_members(context, channels, &channel),
                 Timer::Linger(channel) => following.leave_if_unfollowed(&channel),
@@ -628,6 +640,7 @@ impl Edge {
         self.copying
             .tick(now, self.cluster.format, &self.owners, effects);
         self.tick_links(now, effects);
+        self.allowances.tick(now);
         self.send_joins(now, quota, effects);
         self.inspections.tick(now, effects);
         if self.beats.is_due(now) {
@@ -659,6 +672,7 @@ impl Edge {
             context: Context {
                 now,
                 me: &self.me,
+                format: self.cluster.format,
                 owners: &self.owners,
                 versions: &mut self.versions,
                 timers: &mut self.timers,
@@ -669,6 +683,7 @@ impl Edge {
             joins: &mut self.joins,
             passes: &mut self.passes,
             queries: &mut self.queries,
+            allowances: &mut self.allowances,
         }
     }
 }

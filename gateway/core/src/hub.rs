@@ -26,6 +26,7 @@ use slab::Slab;
 use crate::broadcast::{Broadcast, Keeps, View};
 use crate::step::FollowId;
 
+mod memory;
 mod progress;
 mod resuming;
 
@@ -48,6 +49,8 @@ pub struct Hub {
     subscriptions: usize,
     /// Those that metrics count.
     counted: usize,
+    /// The bytes of the names of all channels.
+    name_bytes: usize,
     /// The latest time in any [`Subscription::since`], without the wrap.
     latest_tenth: u64,
 }
@@ -67,6 +70,8 @@ struct Channel {
     subscribers: Vec<Subscriber>,
     sweeping: bool,
     holes: u32,
+    /// The memory of its list of members, when a member last received it.
+    roster_bytes: u32,
     /// Subscribers that wait for missed publications, for room, or for their membership.
     resuming: Vec<Resuming>,
     /// The cursor of the last question to the edge about them.
@@ -597,6 +602,7 @@ impl Hub {
 
     fn insert(&mut self, key: &ChannelKey) -> ChannelIndex {
         self.follows += 1;
+        self.name_bytes += key.channel.as_str().len();
         let channel = Channel {
             key: key.clone(),
             follow: FollowId(self.follows),
@@ -608,6 +614,7 @@ impl Hub {
             subscribers: Vec::with_capacity(1),
             sweeping: false,
             holes: 0,
+            roster_bytes: 0,
             resuming: Vec::new(),
             asked: None,
         };
@@ -626,6 +633,9 @@ impl Hub {
             is_counted,
             ..
         } = links.swap_remove(at);
+        if links.len() * 4 < links.capacity() && links.capacity() > 16 {
+            links.shrink_to(links.len() * 2);
+        }
         self.subscriptions -= 1;
         self.counted -= usize::from(is_counted);
         if let Some(moved) = links.get(at) {
@@ -672,6 +682,7 @@ impl Hub {
             return None;
         }
         let channel = self.channels.remove(index.0 as usize);
+        self.name_bytes -= channel.key.channel.as_str().len();
         let indexed = self.indices.remove(&channel.key);
         assert_eq!(indexed, Some(index), "a key leads to its channel");
         Some(Unfollowed {

@@ -1,8 +1,16 @@
 //! Divides the memory of a gateway between its clients and its buffers.
 //!
+//! One **budget** bounds what clients make a gateway hold: their connections with input, outboxes and
+//! subscriptions, and the channels that it follows for them. Beyond it, the [largest](choose_largest)
+//! connections are closed.
+//!
 //! The shares add up to more than the whole, because clients share the frames in their outboxes,
 //! and because the buffers are not all full at once. With much memory, each buffer has a size
 //! beyond which it would only add delay.
+
+use std::cmp::Reverse;
+
+use proto::time::Timestamp;
 
 const KIB: usize = 1_024;
 const MIB: usize = 1_024 * KIB;
@@ -12,11 +20,49 @@ pub const CLIENT_BYTES: usize = 6 * KIB;
 /// Memory that TLS adds to an idle client: keys, and a buffer for input.
 pub const TLS_BYTES: usize = 9 * KIB;
 
+/// The part of [`CLIENT_BYTES`] outside the kernel.
+pub(crate) const CONNECTION_BYTES: usize = 4 * KIB;
+/// Memory of a subscription in both lists of its worker.
+pub(crate) const SUBSCRIPTION_BYTES: usize = 96;
+/// Memory of a channel at each worker that has subscribers, without its name.
+pub(crate) const WORKER_CHANNEL_BYTES: usize = 448;
+/// Memory of a channel at the edge, without its name and its content.
+pub(crate) const EDGE_CHANNEL_BYTES: usize = 576;
+/// Memory that members add to a channel at the edge, without their list.
+pub(crate) const PRESENCE_BYTES: usize = 3 * KIB;
+
+/// A connection that could be closed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Holder<K> {
+    /// Its own bytes, and an equal part of each of its channels.
+    pub bytes: usize,
+    /// When it was opened.
+    pub since: Timestamp,
+    /// Identifies it.
+    pub key: K,
+}
+
+/// The connections that have to go, so that this many bytes become free. Sizes are rounded down to a
+/// power of two, and the youngest of equals go first. So clients that return do not displace their equals.
+pub fn choose_largest<K>(mut all: Vec<Holder<K>>, mut excess: usize) -> Vec<Holder<K>> {
+    all.sort_by_key(|holder| Reverse((holder.bytes.checked_ilog2(), holder.since)));
+    let goes = |holder: &Holder<K>| {
+        let goes = excess > 0;
+        excess = excess.saturating_sub(holder.bytes);
+        goes
+    };
+    all.into_iter().take_while(goes).collect()
+}
+
 /// The default limits of a gateway.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Shares {
     /// The memory that is divided. `None`: it is unknown.
     pub memory: Option<usize>,
+    /// The budget for all clients and their channels.
+    pub budget_bytes: usize,
+    /// For channels that are still followed after their last subscriber has left.
+    pub lingering_bytes: usize,
     /// For all idle clients.
     pub clients_bytes: usize,
     /// Connections that are not clients.
@@ -39,6 +85,8 @@ impl Shares {
         let bytes = memory.unwrap_or(usize::MAX);
         Self {
             memory,
+            budget_bytes: bytes / 16 * 11,
+            lingering_bytes: bytes / 32,
             clients_bytes: bytes / 8 * 3,
             requests: (bytes / 8 / (32 * KIB)).clamp(64, 4_096),
             outbox_bytes: (bytes / 4).min(256 * MIB),
@@ -79,6 +127,23 @@ mod tests {
         assert_eq!(buffers(Some(96 * MIB)), [24, 6, 12]);
         assert_eq!(buffers(Some(2_048 * MIB)), [256, 64, 64]);
         assert_eq!(buffers(None), [256, 64, 64]);
+    }
+
+    #[test]
+    fn the_largest_connections_go_and_of_equals_the_youngest() {
+        let holders = [(4_000, 9), (70_000, 1), (65_536, 2), (200_000, 0)];
+        let holder = |(key, (bytes, at))| Holder {
+            bytes,
+            since: Timestamp(at),
+            key,
+        };
+        let chosen = |excess| {
+            let all = (0..).zip(holders).map(holder).collect();
+            Vec::from_iter(choose_largest(all, excess).iter().map(|it| it.key))
+        };
+        assert_eq!(chosen(0), [0; 0]);
+        assert_eq!(chosen(200_001), [3, 2]);
+        assert_eq!(chosen(usize::MAX), [3, 2, 1, 0]);
     }
 
     #[test]

@@ -28,8 +28,8 @@ const KEEP: usize = 16;
 pub struct Outbox {
     frames: VecDeque<Bytes>,
     bytes: usize,
-    /// Whether a part of the first frame has been written.
-    torn: bool,
+    /// How many bytes of the first frame have been written.
+    torn: u32,
     /// At most so many of the frames are no publication of a present subscription.
     others: u32,
     /// When the mark was set, and how many bytes wait before it.
@@ -51,7 +51,7 @@ impl Outbox {
 
     /// At least so many publications of present subscriptions wait, and have not begun to be written.
     pub fn publications(&self) -> usize {
-        let others = self.others as usize + usize::from(self.torn);
+        let others = self.others as usize + usize::from(self.is_torn());
         self.frames.len().saturating_sub(others)
     }
 
@@ -95,7 +95,7 @@ impl Outbox {
     /// Adds a frame after this many others.
     pub fn insert(&mut self, at: usize, frame: Bytes) {
         debug_assert!(
-            at > 0 || !self.torn,
+            at > 0 || !self.is_torn(),
             "nothing can come before a frame that has begun"
         );
         self.bytes += frame.len();
@@ -106,13 +106,18 @@ impl Outbox {
 
     /// Whether a part of the first frame has been written.
     pub fn is_torn(&self) -> bool {
-        self.torn
+        self.torn > 0
+    }
+
+    /// Its memory beside the waiting bytes: the queue, and what is written of the first frame.
+    pub fn overhead(&self) -> usize {
+        self.frames.capacity() * size_of::<Bytes>() + self.torn as usize
     }
 
     /// Adds the rest of a publication, after the first `written` bytes.
     pub fn push_rest(&mut self, frame: &Bytes, written: usize) {
         debug_assert!(self.is_empty(), "only the first frame is ever torn");
-        self.torn = written > 0;
+        self.torn = written.try_into().unwrap_or(u32::MAX);
         self.push_publication(frame.slice(written..));
     }
 
@@ -151,13 +156,15 @@ impl Outbox {
             if written < first.len() {
                 if written > 0 {
                     *first = first.slice(written..);
-                    self.torn = true;
+                    self.torn = self
+                        .torn
+                        .saturating_add(written.try_into().unwrap_or(u32::MAX));
                 }
                 return;
             }
             written -= first.len();
             self.frames.pop_front();
-            self.torn = false;
+            self.torn = 0;
         }
         self.others = 0;
     }
@@ -165,7 +172,7 @@ impl Outbox {
     /// Drops everything except a frame that is partly written: the next frame must begin at
     /// a frame boundary.
     pub fn drop_unsent(&mut self) {
-        self.frames.truncate(usize::from(self.torn));
+        self.frames.truncate(usize::from(self.is_torn()));
         self.bytes = self.frames.iter().map(Bytes::len).sum();
         self.mark = None;
         self.owed = 0;

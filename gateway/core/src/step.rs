@@ -114,6 +114,13 @@ pub enum Step {
         /// The number.
         count: u32,
     },
+    /// The owner has answered a join, but subscribers have to go on waiting.
+    Delayed {
+        /// The workers that follow the channel.
+        workers: Workers,
+        /// What they wait for.
+        cause: Delay,
+    },
     /// For the edge: the window has one publication more. The edge removes it later with
     /// `Attachment::release`.
     Stored {
@@ -125,6 +132,24 @@ pub enum Step {
 }
 
 impl Step {
+    /// The publications that it brings to clients that resume.
+    pub(crate) fn missed(&self) -> &[Arc<Publication>] {
+        match self {
+            Self::Resumed {
+                resumption:
+                    Resumption::Whole(publications)
+                    | Resumption::Part(publications)
+                    | Resumption::Branch { publications, .. },
+                ..
+            }
+            | Self::Welcome {
+                missed: Some(MissedPublications::Publications(publications)),
+                ..
+            } => publications,
+            _ => &[],
+        }
+    }
+
     /// The workers that it concerns.
     pub fn workers(&self) -> Workers {
         match self {
@@ -135,10 +160,20 @@ impl Step {
             Self::Deliver { workers, .. }
             | Self::Gap { workers, .. }
             | Self::Members { workers, .. }
+            | Self::Delayed { workers, .. }
             | Self::Count { workers, .. } => *workers,
             Self::Stored { .. } => Workers::default(),
         }
     }
+}
+
+/// Why a join is delayed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Delay {
+    /// Other answers with content come first.
+    Allowance,
+    /// The owner has no memory for the channel. It may have a reserve for signed clients.
+    Memory,
 }
 
 /// The place of a connection.

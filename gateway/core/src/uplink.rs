@@ -406,7 +406,9 @@ impl Uplink {
             Err(Refusal::NoStandby) => Err(ErrorCode::NoStandby),
             Err(Refusal::AcceptedUnreplicated) => Err(ErrorCode::Unprotected),
             Err(Refusal::RosterFull) => Err(ErrorCode::RosterFull),
-            Err(Refusal::NotOwner { .. } | Refusal::OutOfSequence { .. }) => return None,
+            Err(
+                Refusal::NotOwner { .. } | Refusal::OutOfSequence { .. } | Refusal::TooLarge { .. },
+            ) => return None,
         };
         let at = self
             .sent

@@ -1,11 +1,12 @@
-//! The WebSocket protocol without IO. tungstenite implements the protocol. The worker owns the
-//! sockets, the write queues, and one read buffer for all connections.
+//! The WebSocket protocol without IO. tungstenite parses headers, and handles pings and the closing
+//! handshake. The worker owns the sockets, the write queues, and one read buffer for all connections.
 //!
 //! tungstenite has no compression, so permessage-deflate (RFC 7692) is added around it:
 //!
 //! ```text
-//!  client ─▶ Filter ─┬─▶ tungstenite ─▶ Message      SharedFrame ─┬─────────────────▶ clients
-//!                    └─▶ Inflater ────▶ Message                   └─▶ Deflater, once ─▶ clients
+//!  client ─▶ Filter ─┬─▶ tungstenite                 SharedFrame ─┬─────────────────▶ clients
+//!                    ├────────────────▶ Message                   └─▶ Deflater, once ─▶ clients
+//!                    └─▶ Inflater ────▶ Message
 //! ```
 //!
 //! Each message is compressed alone. So a worker needs one inflater and one deflater, and a client
@@ -19,10 +20,10 @@ mod negotiation;
 use std::io::{self, Read, Write};
 
 use bytes::Bytes;
+use tungstenite::Error;
 use tungstenite::protocol::frame::coding::{CloseCode, Data, OpCode};
 use tungstenite::protocol::frame::{CloseFrame, FrameHeader};
 use tungstenite::protocol::{Role, WebSocketConfig, WebSocketContext};
-use tungstenite::{Error, Message as Received};
 
 use crate::protocol::{self, Close, CloseReason};
 pub(crate) use deflate::Deflater;
@@ -105,8 +106,7 @@ impl Message {
 #[derive(Debug)]
 pub struct WebSocket {
     context: WebSocketContext,
-    /// `None`: the client may not send compressed messages.
-    filter: Option<Box<Filter>>,
+    filter: Filter,
     /// The server has sent a close frame, and the client has not answered it.
     awaits_close: bool,
     /// The client has violated the protocol. All further input is ignored.
@@ -120,12 +120,10 @@ impl WebSocket {
         // connections.
         let config = WebSocketConfig::default()
             .read_buffer_size(0)
-            .write_buffer_size(0)
-            .max_message_size(Some(MESSAGE_BYTES_MAX))
-            .max_frame_size(Some(MESSAGE_BYTES_MAX));
+            .write_buffer_size(0);
         Self {
             context: WebSocketContext::new(Role::Server, Some(config)),
-            filter: compresses.then(Box::default),
+            filter: Filter::new(compresses),
             awaits_close: false,
             failed: false,
         }
@@ -152,6 +150,7 @@ impl WebSocket {
         let Err(error) = self.read_all(input, output, &mut event) else {
             return Ok(());
         };
+        self.filter.discard();
         let (reason, message) = match error {
             Error::ConnectionClosed | Error::AlreadyClosed => {
                 self.awaits_close = false;
@@ -162,7 +161,7 @@ impl WebSocket {
             Error::Utf8(_) => (CloseReason::InvalidText, error.to_string()),
             _ => (CloseReason::ProtocolError, error.to_string()),
         };
-        (self.failed, self.filter) = (true, None);
+        self.failed = true;
         Err(Close::new(reason, message))
     }
 
@@ -172,18 +171,18 @@ impl WebSocket {
         output: &mut Vec<u8>,
         event: &mut impl FnMut(Event),
     ) -> Result<(), Error> {
-        let Some(filter) = &mut self.filter else {
-            return Pipe { input, output }.read_into(&mut self.context, event);
-        };
-        while let Some(piece) = filter.next_piece(&mut input)? {
+        while let Some(piece) = self.filter.next_piece(&mut input)? {
             match piece {
-                Piece::Plain(input) => {
-                    Pipe { input, output }.read_into(&mut self.context, event)?
-                }
-                Piece::Compressed(message) => event(Event::Compressed(message)),
+                Piece::Control(input) => Pipe { input, output }.read_into(&mut self.context)?,
+                Piece::Whole(whole) => event(whole),
             }
         }
         Ok(())
+    }
+
+    /// The memory of an incomplete message.
+    pub fn bytes(&self) -> usize {
+        self.filter.bytes()
     }
 
     /// Whether the client has not answered the close frame of the server yet.
@@ -199,6 +198,7 @@ impl WebSocket {
             reason: reason[..reason.floor_char_boundary(REASON_BYTES_MAX)].into(),
         });
         self.awaits_close = true;
+        self.filter.discard();
         // The pipe never fails, and closing twice has no effect.
         let _ = self.context.close(&mut Pipe { input: &[], output }, frame);
     }
@@ -212,20 +212,13 @@ struct Pipe<'a> {
 
 impl Pipe<'_> {
     /// Passes all input to tungstenite, which writes the answers to pings and close frames.
-    fn read_into(
-        mut self,
-        context: &mut WebSocketContext,
-        event: &mut impl FnMut(Event),
-    ) -> Result<(), Error> {
+    fn read_into(mut self, context: &mut WebSocketContext) -> Result<(), Error> {
         loop {
-            let message = match context.read(&mut self) {
-                Ok(Received::Text(text)) => Message::Text(text.as_str().to_owned()),
-                Ok(Received::Binary(bytes)) => Message::Binary(bytes),
-                Ok(_) => continue,
+            match context.read(&mut self) {
+                Ok(_) => {}
                 Err(Error::Io(error)) if error.kind() == io::ErrorKind::WouldBlock => return Ok(()),
                 Err(error) => return Err(error),
-            };
-            event(Event::Message(message));
+            }
         }
     }
 }

@@ -5,7 +5,7 @@
 //! | requests | [`REQUESTS_MAX`] | the bytes of bodies, and of publishes |
 //! | answers | one; the next after it is written | a quarter of the outboxes |
 //! | proxy calls | `client_concurrency` | `requests_max` |
-//! | kept bytes | [`KEPT_BYTES_MAX`] | as much as answers |
+//! | kept bytes | [`KEPT_BYTES_MAX`] | its [budget](crate::memory) |
 //!
 //! A connection without room waits for its own work. A request waits for the room of the gateway, or for
 //! its turn at a proxy, for [`WAIT_MAX`], and is then refused.
@@ -27,7 +27,9 @@ pub const WAIT_MAX: Duration = Duration::from_secs(4);
 /// Why a call of a proxy is refused for its connection.
 pub const NO_PROXY_CALL: &str =
     "earlier calls of this connection are still at the proxy (client_concurrency)";
-/// Answers, and again kept bytes, get the limit of all outboxes divided by this.
+/// Why a connection may keep no more.
+pub const NO_KEPT_BYTES: &str = "a connection may keep 1 MiB of filters and headers";
+/// Answers get the limit of all outboxes divided by this.
 pub const OUTBOX_SHARE: usize = 4;
 
 /// What a question of a session costs its connection until it is answered.
@@ -60,8 +62,6 @@ pub enum Resource {
     Publishes,
     /// Answers that are being built or written.
     Answers,
-    /// What clients make the gateway keep.
-    Kept,
 }
 
 /// Whose share some work uses. The clients of an app cannot use up that of its backend.
@@ -89,9 +89,6 @@ impl Resource {
             }
             Self::Answers => {
                 "too many answers are being built at this gateway (a quarter of outbox_bytes_total_max)"
-            }
-            Self::Kept => {
-                "a connection may keep 1 MiB of filters and headers, and all clients a quarter of outbox_bytes_total_max"
             }
         }
     }

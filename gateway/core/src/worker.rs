@@ -65,6 +65,7 @@ mod guarded_session;
 
 mod inspecting;
 mod interface;
+mod memory;
 mod misses;
 mod moving;
 mod observed;
@@ -197,6 +198,7 @@ impl<S: io::Write> Worker<S> {
         }
         self.timers.schedule_session(&mut self.clients, client);
         self.settle(effects);
+        self.clients.recount(client);
         self.clients.observer.before_input = None;
         self.clients.get(client).is_some()
     }
@@ -252,6 +254,7 @@ impl<S: io::Write> Worker<S> {
                         },
                     );
                     self.timers.schedule_session(clients, lookup.index);
+                    clients.recount(lookup.index);
                 }
             }
             Input::LookupPanicked(lookup) => {
@@ -297,6 +300,7 @@ impl<S: io::Write> Worker<S> {
     /// the driver must wait again.
     pub fn writable(&mut self, client: ConnectionIndex, effects: &mut Vec<Effect>) -> bool {
         let is_full = self.writer().writable(client);
+        self.clients.recount(client);
         self.settle(effects);
         is_full
     }
@@ -470,7 +474,7 @@ impl<S: io::Write> Worker<S> {
         account.is_some_and(|account| account.is_paused)
     }
 
-    /// Whether a question of a session is unanswered, input is held, or bytes of a former client are counted.
+    /// Whether a question of a session is unanswered, or input is held.
     pub fn has_open_work(&self) -> bool {
         self.clients.has_open_work()
     }
@@ -583,6 +587,7 @@ impl<S: io::Write> Worker<S> {
                         .refuse(&mut self.clients, place.index, key, code);
                 }
             }
+            Step::Delayed { cause, .. } => self.channels.delayed(&mut self.clients, key, cause),
             Step::Deliver { .. }
             | Step::Gap { .. }
             | Step::Members { .. }
@@ -598,6 +603,7 @@ impl<S: io::Write> Worker<S> {
         loop {
             while let Some((client, task)) = self.clients.next_task() {
                 self.perform(client, task);
+                self.clients.recount(client);
             }
             if !self.clients.close_panicked() {
                 break;

@@ -23,6 +23,7 @@ use super::handle::{Caller, Handle, Mail};
 use super::standings::StandingsOutput;
 use super::{Inboxes, Mesh, Output, TICK};
 use crate::admission::SharedAdmission;
+use crate::budget::Budget;
 use crate::config::Config;
 use crate::core::discovery::{Discovery, Effect, Found, Input, Trouble};
 use crate::core::edge::Edge;
@@ -207,15 +208,16 @@ impl Seeker {
             gateway: me.clone(),
             ..self.config
         };
-        let window_bytes = config.limits.shares.window_bytes;
         let mut edge = Edge::new(me, &map, namespaces)
-            .with_window_bytes(window_bytes)
+            .with_shares(&config.limits.shares)
             .with_format(*self.output.format.borrow())
             .with_own_namespaces(config.namespaces.clone());
         self.output.uuid = Some(map.cluster);
         self.output.set_book(edge.rules());
         self.standings.follow_apps(&mut edge);
+        let budget = Budget::new(config.limits.shares.budget_bytes, &self.output.metrics);
         let mesh = Mesh {
+            memory: budget.part(),
             config: Arc::new(config),
             admission: self.admission,
             output: self.output,

@@ -17,7 +17,7 @@ const INPUTS_MAX: usize = 4_096;
 /// Inputs taken in one round at most.
 const ROUND: usize = 64;
 
-/// An input, and the further places that a large publication takes.
+/// An input, and the further places that its publications take.
 type Queued = (Input, Option<OwnedSemaphorePermit>);
 
 /// The sending side. Inputs for a worker that has ended are dropped: the gateway notices that end
@@ -59,13 +59,12 @@ pub(super) fn new(worker: Weak<Worker>) -> (Mailbox, Inbox) {
 impl Mailbox {
     /// Waits while the queue is full.
     pub(crate) async fn send(&self, input: Input) {
-        let further = match &input {
-            Input::Broadcast(broadcast) if broadcast.places() > 1 => {
-                let places = (broadcast.places() - 1).min(INPUTS_MAX) as u32;
+        let further = match (input.places() - 1).min(INPUTS_MAX) as u32 {
+            0 => None,
+            places => {
                 let semaphore = Arc::clone(&self.further_places);
                 semaphore.acquire_many_owned(places).await.ok()
             }
-            _ => None,
         };
         if let Ok(permit) = self.queue.reserve().await {
             self.put(permit, (input, further));

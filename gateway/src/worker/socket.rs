@@ -19,6 +19,9 @@ use crate::load::LoadGuard;
 /// too slowly should receive the reason for its end.
 const USER_TIMEOUT_MARGIN: Duration = Duration::from_secs(10);
 
+/// Linux doubles it, which gives the size with which a socket begins.
+const RECEIVE_BUFFER_BYTES: usize = 64 * 1_024;
+
 /// A socket that never blocks, with the tasks that wait for it. Dropping it ends them.
 #[derive(Debug)]
 pub(super) struct Socket {
@@ -32,7 +35,8 @@ pub(super) struct Socket {
     pub(super) lookup: Option<AbortHandle>,
     /// Counts the connection for as long as the socket is open.
     pub(super) permit: ConnectionPermit,
-    pub(super) _pending: Option<LoadGuard>,
+    /// Set for a stream of HTTP/2.
+    pub(super) pending: Option<LoadGuard>,
 }
 
 impl Socket {
@@ -41,6 +45,14 @@ impl Socket {
         self.permit
             .address()
             .or_else(|| Some(self.stream.peer_addr().ok()?.ip()))
+    }
+
+    /// The memory of its TLS, or of the tasks that carry it as a stream.
+    pub(super) fn bytes(&self) -> usize {
+        /// An idle stream of HTTP/2, without its connection.
+        const STREAM_BYTES: usize = 6 * 1_024;
+        let of_tls = self.tls.as_ref().map_or(0, Encryption::bytes);
+        of_tls + self.pending.as_ref().map_or(0, |_| STREAM_BYTES)
     }
 
     /// Whether input has left the kernel, and has not been read yet.
@@ -105,6 +117,8 @@ pub(crate) fn tune(stream: impl AsFd, limits: &OutboxLimits) -> io::Result<()> {
     if sockopt::socket_domain(&stream)? == rustix::net::AddressFamily::UNIX {
         return Ok(());
     }
+    // The buffer of a socket that is not read for a while could grow to megabytes.
+    sockopt::set_socket_recv_buffer_size(&stream, RECEIVE_BUFFER_BYTES)?;
     // Frames are written whole, so waiting for more would only delay them.
     sockopt::set_tcp_nodelay(&stream, true)?;
     // Ends connections whose client no longer acknowledges data.

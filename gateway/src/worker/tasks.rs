@@ -25,6 +25,7 @@ use tokio::task::AbortHandle;
 use super::recording::{AppTraffic, log_slow, record, update_waiting_bytes};
 use super::socket::Socket;
 use super::{Environment, RETRY};
+use crate::budget::{self, Budget};
 use crate::config::Config;
 use crate::core::broadcast::Broadcast;
 use crate::core::hub::{ChannelIndex, ConnectionIndex};
@@ -59,6 +60,7 @@ pub(super) struct Worker {
     frontends: Frontends,
     histories: Histories,
     tokens: Tokens,
+    budget: Budget,
     read_buffer: Mutex<Box<[u8]>>,
     /// Notified when the mesh had no room.
     mesh_is_full: Notify,
@@ -71,6 +73,7 @@ struct State {
     /// When the current deliveries began that take more than one slice.
     sweeps: HashMap<ChannelIndex, Instant>,
     reported_bytes: usize,
+    memory: budget::Part,
     traffic: AppTraffic,
     /// When a slow client was last logged.
     slow_logged_at: Option<Instant>,
@@ -86,6 +89,7 @@ impl Worker {
             histories,
             tokens,
             users,
+            budget,
             book,
         } = environment;
         let workers = config.workers.clamp(1, WORKERS_MAX);
@@ -106,6 +110,7 @@ impl Worker {
                 effects: Vec::new(),
                 sweeps: HashMap::new(),
                 reported_bytes: 0,
+                memory: budget.part(),
                 traffic: AppTraffic::default(),
                 slow_logged_at: None,
             }),
@@ -116,6 +121,7 @@ impl Worker {
             frontends,
             histories,
             tokens,
+            budget,
             read_buffer: Mutex::new(vec![0; READ_BYTES].into()),
             mesh_is_full: Notify::new(),
         }
@@ -204,6 +210,7 @@ impl Worker {
                                 .spawn(sockets::write(Arc::clone(self), client, stream));
                         socket.writer = Some(writer.abort_handle());
                     }
+                    count_socket(&mut state.core, client);
                 }
                 Effect::Publish(publisher, mut order) => {
                     order.accepted_at = UnixTime::now();
@@ -221,6 +228,7 @@ impl Worker {
             let effects = &mut state.effects;
             state.core.handle(Timestamp::now(), input, effects);
         }
+        state.memory.set(state.core.memory());
     }
 
     /// Ends the task that waits for the input of a client, and starts another one.
@@ -250,12 +258,19 @@ impl Worker {
             answer.expect("a protocol answers the questions of its sessions")
         };
         let answer = catch_unwind(AssertUnwindSafe(begin)).ok();
+        let budget = self.budget.clone();
         self.answer(async move {
             let Some(answer) = answer else {
                 return Input::LookupPanicked(lookup);
             };
             match AssertUnwindSafe(answer).catch_unwind().await {
-                Ok(answer) => Input::Answer(lookup, answer),
+                Ok(answer) => {
+                    // It lets held commands go on. The answer to a read is large, and counts in an outbox.
+                    if lookup.work.kind != work::Kind::Read {
+                        budget.room().await;
+                    }
+                    Input::Answer(lookup, answer)
+                }
                 Err(_) => Input::LookupPanicked(lookup),
             }
         })
@@ -377,9 +392,12 @@ impl Worker {
         self.send_news(&mut self.state());
     }
 
-    fn send_news(&self, State { core, .. }: &mut State) {
-        if core.has_news() && !self.mesh.send_all(|| core.next_for_edge()) {
-            self.mesh_is_full.notify_one();
+    fn send_news(&self, State { core, memory, .. }: &mut State) {
+        if core.has_news() {
+            if !self.mesh.send_all(|| core.next_for_edge()) {
+                self.mesh_is_full.notify_one();
+            }
+            memory.set(core.memory());
         }
     }
 
@@ -450,6 +468,13 @@ impl Worker {
         while self.state().core.connections() > 0 {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
+    }
+}
+
+/// Tells the core what the socket of a client holds now.
+fn count_socket(core: &mut worker::Worker<Socket>, client: ConnectionIndex) {
+    if let Some(bytes) = core.socket(client).map(|socket| socket.bytes()) {
+        core.set_socket_bytes(client, bytes as u32);
     }
 }
 

@@ -13,34 +13,55 @@ use std::io::{self, IoSlice, Read, Write};
 use rustls::ServerConnection;
 use tokio::net::TcpStream;
 
+use crate::core::memory::TLS_BYTES;
+
 /// Most plaintext in one record (RFC 8446, 5.1).
 const RECORD_BYTES: usize = 16 * 1_024;
 
 /// The keys and buffers of one connection. No method blocks.
 #[derive(Debug)]
-pub(crate) struct Encryption(Box<ServerConnection>);
+pub(crate) struct Encryption {
+    connection: Box<ServerConnection>,
+    /// The bytes that were read since the last plaintext. They belong to an incomplete record.
+    incomplete: u32,
+}
 
 impl Encryption {
     pub(crate) fn new(mut connection: ServerConnection) -> Self {
         connection.set_buffer_limit(Some(RECORD_BYTES));
-        Self(Box::new(connection))
+        Self {
+            connection: Box::new(connection),
+            incomplete: 0,
+        }
+    }
+
+    /// Its memory: keys, a record in each direction, and an input buffer that grows by doubling.
+    pub(super) fn bytes(&self) -> usize {
+        let records = usize::from(self.holds_input()) + usize::from(self.connection.wants_write());
+        TLS_BYTES + records * RECORD_BYTES + 2 * RECORD_BYTES.min(self.incomplete as usize)
     }
 
     /// Whether [`Self::read`] has a result that does not come from the socket.
     pub(super) fn holds_input(&self) -> bool {
-        !self.0.wants_read()
+        !self.connection.wants_read()
     }
 
     /// Reads the socket at most once, and only if no input is held. So the socket counts as
     /// readable until all its input has been returned.
     pub(super) fn read(&mut self, socket: &TcpStream, buffer: &mut [u8]) -> io::Result<usize> {
         if !self.holds_input() {
-            self.0.read_tls(&mut Wire(socket))?;
-            self.0.process_new_packets().map_err(io::Error::other)?;
+            let count = self.connection.read_tls(&mut Wire(socket))?;
+            self.connection
+                .process_new_packets()
+                .map_err(io::Error::other)?;
+            self.incomplete = match self.holds_input() {
+                true => 0,
+                false => self.incomplete.saturating_add(count as u32),
+            };
             // Input can cause an alert. If the socket is full, it goes out before the next frame.
             let _ = self.flush(socket);
         }
-        self.0.reader().read(buffer)
+        self.connection.reader().read(buffer)
     }
 
     /// Writes one record after another, until the socket is full.
@@ -48,7 +69,7 @@ impl Encryption {
         let mut written = 0;
         loop {
             written += self.write_record(socket, &[IoSlice::new(&bytes[written..])])?;
-            if written == bytes.len() || self.0.wants_write() {
+            if written == bytes.len() || self.connection.wants_write() {
                 return Ok(written);
             }
         }
@@ -61,7 +82,7 @@ impl Encryption {
         slices: &[IoSlice<'_>],
     ) -> io::Result<usize> {
         self.flush(socket)?;
-        let accepted = self.0.writer().write_vectored(slices)?;
+        let accepted = self.connection.writer().write_vectored(slices)?;
         match self.flush(socket) {
             Err(error) if error.kind() != io::ErrorKind::WouldBlock => Err(error),
             _ => Ok(accepted),
@@ -70,8 +91,8 @@ impl Encryption {
 
     /// Writes the ciphertext that waits.
     pub(super) fn flush(&mut self, socket: &TcpStream) -> io::Result<()> {
-        while self.0.wants_write() {
-            if self.0.write_tls(&mut Wire(socket))? == 0 {
+        while self.connection.wants_write() {
+            if self.connection.write_tls(&mut Wire(socket))? == 0 {
                 return Err(io::ErrorKind::WriteZero.into());
             }
         }
@@ -80,7 +101,7 @@ impl Encryption {
 
     /// Sends `close_notify`, or the alert for invalid input, if the socket has room.
     pub(super) fn close(&mut self, socket: &TcpStream) {
-        self.0.send_close_notify();
+        self.connection.send_close_notify();
         let _ = self.flush(socket);
     }
 }

@@ -7,10 +7,17 @@
 //! |---|---|
 //! | all bytes exceed the budget | the largest histories are cut to one level, until 90% are left |
 //! | commands of emulated sessions are a sixteenth | those of the largest app are refused, and of each app with half as many |
-//! | pinned bytes are 60% | the clients of the largest app can create nothing, nor those of each app with half as many |
-//! | pinned bytes are 80% | these apps are refused, with their backends |
-//! | pinned bytes are 100% | also each app with a tenth as many |
+//! | firm bytes are 60% | the anonymous clients of the largest app can create nothing, nor those of each app with half as many |
+//! | firm bytes are 64% | nor can their clients with a token or a signature |
+//! | pinned bytes are 80% | such apps lose default history, until 75% are left |
+//! | also without that history | their new idempotency keys are refused |
+//! | also without their keys | these apps are refused, with their backends |
+//! | pinned bytes are 100% | they are refused in any case, and so is each app with a tenth as many |
 //! | pinned bytes are 150% | all apps are refused |
+//!
+//! Pinned bytes are all except volatile history and tombstones. Two parts of them serve only replays, and
+//! give way to live delivery: idempotency keys, and **default history**, which is durable without a
+//! namespace that asks for the disk. The others are **firm**.
 //!
 //! A failover in a cluster of three adds half to the pinned bytes of a node, which may take it
 //! to 120%. Small apps must not pay for that, so they are refused last, and a tenth of the budget
@@ -77,15 +84,26 @@ impl Refused {
     }
 }
 
+/// The apps of which a node refuses only some requests. A standby does not report these.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct PartlyRefused {
+    /// For what anonymous clients create: channels, members and messages.
+    pub anonymous: Refused,
+    /// For what clients with a token or a signature create. Backends keep the rest of the budget.
+    pub signed: Refused,
+    /// For new idempotency keys.
+    pub keys: Refused,
+    /// For the commands of emulated sessions.
+    pub commands: Refused,
+}
+
 /// What an owner refuses. A standby accepts every record, so its owners refuse for it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Refusals {
     /// For the memory of this node.
     pub own: Refused,
-    /// For what clients create at this node: channels, members and messages.
-    pub of_clients: Refused,
-    /// For the allowance of commands at this node.
-    pub of_commands: Refused,
+    /// For parts of the memory of this node.
+    pub partly: PartlyRefused,
     /// For the memory of other nodes, in the shards that have them as a standby.
     pub by_standby: BTreeMap<NodeRef, Refused>,
 }
@@ -95,10 +113,8 @@ pub struct Refusals {
 pub struct Pressure {
     /// The apps that the node refuses.
     pub refused: Refused,
-    /// The apps whose clients the node refuses. Their backends keep the rest of the budget.
-    pub of_clients: Refused,
-    /// The apps whose emulated commands the node refuses.
-    pub of_commands: Refused,
+    /// The apps of which it refuses some requests.
+    pub partly: PartlyRefused,
     /// What this task evicts.
     pub eviction: Eviction,
 }
@@ -111,9 +127,11 @@ pub struct Budget {
     reports: BTreeMap<usize, Usage>,
     sum: Usage,
     refused: Refused,
-    of_clients: Refused,
+    partly: PartlyRefused,
     /// The evictable bytes that each app may keep. `None`: nothing is evicted.
     level: Option<usize>,
+    /// The apps that lose default history, and how much of it each may keep.
+    default_level: Option<(Refused, usize)>,
 }
 
 impl Budget {
@@ -124,8 +142,9 @@ impl Budget {
             reports: BTreeMap::new(),
             sum: Usage::default(),
             refused: Refused::None,
-            of_clients: Refused::None,
+            partly: PartlyRefused::default(),
             level: None,
+            default_level: None,
         }
     }
 
@@ -151,19 +170,25 @@ impl Budget {
             "the usage of the node differs from that of its tasks"
         );
         let pinned = self.sum.pinned();
-        self.refused = self.largest_users(pinned, 8);
-        self.of_clients = self.largest_users(pinned, 6);
+        self.choose_refusals(pinned);
+        self.default_level = self.choose_default_level(pinned);
         let is_over = self.level.is_some() || self.sum.total() > self.limit;
         let room = (self.limit / 10 * 9).saturating_sub(pinned);
+        let sizes = self.sum.accounts().map(|(_, account)| account.evictable());
         self.level = is_over
-            .then(|| level(&self.sum, room.max(self.limit / 10)))
+            .then(|| level(sizes, room.max(self.limit / 10)))
             .flatten();
-        let eviction = |level| Eviction::down_to(level, &self.reports[&task], &self.sum);
+        let (mut eviction, own) = (Eviction::default(), &self.reports[&task]);
+        if let Some(level) = self.level {
+            eviction.cut_volatile(level, own, &self.sum);
+        }
+        if let Some((apps, level)) = &self.default_level {
+            eviction.cut_default(apps, *level, own, &self.sum);
+        }
         Pressure {
             refused: self.refused.clone(),
-            of_clients: self.of_clients.clone(),
-            of_commands: self.largest_senders(),
-            eviction: self.level.map(eviction).unwrap_or_default(),
+            partly: self.partly.clone(),
+            eviction,
         }
     }
 
@@ -177,14 +202,66 @@ impl Budget {
         &self.refused
     }
 
-    /// The apps whose clients the node refuses.
-    pub fn refused_clients(&self) -> &Refused {
-        &self.of_clients
+    /// The apps of which the node refuses some requests.
+    pub fn partly_refused(&self) -> &PartlyRefused {
+        &self.partly
     }
 
-    /// Whether all tasks should report, to learn what they have to evict.
+    /// Whether volatile history is evicted.
     pub fn is_evicting(&self) -> bool {
         self.level.is_some()
+    }
+
+    /// The apps whose default history is evicted.
+    pub fn evicts_default_history(&self) -> Option<&Refused> {
+        self.default_level.as_ref().map(|(apps, _)| apps)
+    }
+
+    /// Whether all tasks should report, to learn what they have to evict or refuse.
+    pub fn is_short(&self) -> bool {
+        self.level.is_some()
+            || self.default_level.is_some()
+            || !self.refused.is_none()
+            || self.partly != PartlyRefused::default()
+    }
+
+    fn choose_refusals(&mut self, pinned: usize) {
+        let large = self.largest_users(Account::pinned, 80);
+        let history: usize = self.accounts_of(&large).map(|it| it.default_history).sum();
+        let keys: usize = self.accounts_of(&large).map(|it| it.idempotency).sum();
+        let large_if = |is_full: bool| match is_full {
+            true => large.clone(),
+            false => Refused::None,
+        };
+        let mark = self.percent(80);
+        self.refused = large_if(pinned >= self.limit || pinned - history - keys >= mark);
+        self.partly = PartlyRefused {
+            anonymous: self.largest_users(Account::firm, 60),
+            signed: self.largest_users(Account::firm, 64),
+            keys: large_if(pinned - history >= mark),
+            commands: self.largest_senders(),
+        };
+    }
+
+    fn choose_default_level(&self, pinned: usize) -> Option<(Refused, usize)> {
+        if pinned < self.percent(80) && self.default_level.is_none() {
+            return None;
+        }
+        let apps = self.largest_users(Account::pinned, 75);
+        let sizes = || self.accounts_of(&apps).map(|it| it.default_history);
+        let others = pinned - sizes().sum::<usize>();
+        let level = level(sizes(), self.percent(75).saturating_sub(others))?;
+        Some((apps, level))
+    }
+
+    fn accounts_of<'a>(&'a self, apps: &'a Refused) -> impl Iterator<Item = &'a Account> {
+        let all = self.sum.accounts();
+        all.filter(|(app, _)| app.is_some_and(|app| apps.contains(app)))
+            .map(|(_, account)| account)
+    }
+
+    fn percent(&self, percent: u8) -> usize {
+        (self.limit as u128 * u128::from(percent) / 100) as usize
     }
 
     /// The apps whose commands have used up the allowance.
@@ -201,20 +278,17 @@ impl Budget {
         ))
     }
 
-    /// `tenths`: the part of the limit from which any app is refused.
-    fn largest_users(&self, pinned: usize, tenths: usize) -> Refused {
-        let is_full = pinned >= self.limit;
-        if pinned < self.limit / 10 * tenths {
+    /// The largest apps by `size`, if all apps together have this part of the limit.
+    fn largest_users(&self, size: fn(&Account) -> usize, percent: u8) -> Refused {
+        let users = || self.sum.accounts().map(|(app, it)| (app, size(it)));
+        let sum: usize = users().map(|(_, bytes)| bytes).sum();
+        let is_full = sum >= self.limit;
+        if sum < self.percent(percent) {
             return Refused::None;
         }
-        if pinned >= self.limit / 2 * 3 {
+        if sum >= self.percent(150) {
             return Refused::All;
         }
-        let users = || {
-            self.sum
-                .accounts()
-                .map(|(app, account)| (app, account.pinned()))
-        };
         let most = users().map(|(_, bytes)| bytes).max().unwrap_or(0);
         let least = most / if is_full { 10 } else { 2 };
         let large = users().filter(|(_, bytes)| *bytes >= least);
@@ -230,13 +304,10 @@ impl Budget {
     }
 }
 
-/// The highest number of evictable bytes per app at which all apps fit into `room`. `None`: they
+/// The highest number of bytes per app at which apps of these sizes fit into `room`. `None`: they
 /// fit as they are.
-fn level(usage: &Usage, mut room: usize) -> Option<usize> {
-    let mut sizes: Vec<usize> = usage
-        .accounts()
-        .map(|(_, account)| account.evictable())
-        .collect();
+fn level(sizes: impl Iterator<Item = usize>, mut room: usize) -> Option<usize> {
+    let mut sizes = Vec::from_iter(sizes);
     sizes.sort_unstable();
     for (done, size) in sizes.iter().enumerate() {
         let share = room / (sizes.len() - done);

@@ -100,7 +100,7 @@ pub(crate) fn durable_part(record: &Arc<Record>, namespaces: &Namespaces) -> Opt
             return (keys.is_empty() && namespaces.has_durable()).then(|| Arc::clone(record));
         }
         Record::Branches(_) => return namespaces.has_durable().then(|| Arc::clone(record)),
-        Record::Hook(_) | Record::Standings(_) | Record::Forget { .. } => {
+        Record::Hook(_) | Record::Standings(_) | Record::Forget { .. } | Record::Shortened(_) => {
             return Some(Arc::clone(record));
         }
         // A start closes all epochs of the log.

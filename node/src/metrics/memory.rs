@@ -39,11 +39,11 @@ impl MemoryMetrics {
         )?;
         let used = Opts::new(
             "dunlin_memory_used_bytes",
-            "Memory of shards, as owner and as standby. The kinds `history` and `tombstones` can be evicted. Tombstones have an empty `app`.",
+            "Memory of shards, as owner and as standby. The kinds `history` and `tombstones` are evicted first. Tombstones have an empty `app`.",
         );
         let evicted = Opts::new(
             "dunlin_memory_evicted_bytes_total",
-            "Bytes of `history` and `tombstones` that were dropped early to stay within the memory budget.",
+            "Bytes of `history`, `tombstones` and `durable` that were dropped early to stay within the memory budget.",
         );
         let refusals = Opts::new(
             "dunlin_memory_refusals_total",

@@ -12,11 +12,8 @@ impl Worker {
         let mut pressure = self.memory.report(now, self.shards.measure());
         self.shards
             .handle(now, Input::Refuse(pressure.refused), effects);
-        self.shards.handle(
-            now,
-            Input::RefuseClients(pressure.of_clients, pressure.of_commands),
-            effects,
-        );
+        self.shards
+            .handle(now, Input::RefusePartly(pressure.partly), effects);
         self.shards.evict(now, &mut pressure.eviction, effects);
         self.memory.count_evicted(&pressure.eviction.evicted);
     }

@@ -277,6 +277,8 @@ fn golden_join() {
             since: Since::Delivered(position()),
             version: 21,
             is_counted: false,
+            bytes_max: None,
+            is_signed: false,
         })),
         expect![
             "0181a872657175657374739392a467772d3107029181a46a6f696e96090492a66170702d6964a4726f6f6d0381a964656c69766572656492cf11223344556677880515"
@@ -291,9 +293,40 @@ fn golden_join() {
             since: Since::Now,
             version: 21,
             is_counted: true,
+            bytes_max: None,
+            is_signed: false,
         })),
         expect![
             "0181a872657175657374739392a467772d3107029181a46a6f696e97090492a66170702d6964a4726f6f6d03a36e6f7715c3"
+        ],
+    );
+}
+
+#[test]
+fn golden_join_of_format_4() {
+    let join = |bytes_max, is_signed| {
+        requests(Request::Join(Join {
+            shard: ShardId(9),
+            fence: Fence(4),
+            key: key(),
+            count: 3,
+            since: Since::Now,
+            version: 21,
+            is_counted: false,
+            bytes_max,
+            is_signed,
+        }))
+    };
+    check(
+        &join(Some(0), false),
+        expect![
+            "0181a872657175657374739392a467772d3107029181a46a6f696e98090492a66170702d6964a4726f6f6d03a36e6f7715c200"
+        ],
+    );
+    check(
+        &join(Some(7), true),
+        expect![
+            "0181a872657175657374739392a467772d3107029181a46a6f696e99090492a66170702d6964a4726f6f6d03a36e6f7715c207c3"
         ],
     );
 }
@@ -887,6 +920,7 @@ fn query(what: QueryKind) -> Message {
         shard: ShardId(9),
         fence: Fence(4),
         what,
+        bytes_max: None,
     }))
 }
 

@@ -8,7 +8,7 @@ use super::{HistoryPage, Read, ReadFrom};
 use crate::channel::{ChannelKey, ChannelName};
 use crate::format::Format;
 use crate::id::{AppId, ConnectionId};
-use crate::presence::{MembersPage, RosterPage};
+use crate::presence::{MembersPage, RosterPage, User};
 use crate::publication::Publication;
 use crate::shard::{Fence, ShardId};
 use crate::standing::Standing;
@@ -24,6 +24,9 @@ pub struct Query {
     pub fence: Fence,
     /// The question.
     pub what: QueryKind,
+    /// Format 4: the most [content](QueryAnswer::content_bytes) that the answer may have.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bytes_max: Option<u32>,
 }
 
 /// The questions that the owner of a shard answers.
@@ -179,6 +182,28 @@ fn is_zero(count: &u32) -> bool {
 }
 
 impl QueryAnswer {
+    /// The approximate size of its publications, members and names of channels.
+    pub fn content_bytes(&self) -> usize {
+        /// The numbers and the framing beside a name.
+        const ENTRY_BYTES: usize = 24;
+        let of_user = |user: &User| {
+            ENTRY_BYTES + user.id.len() + user.info.as_ref().map_or(0, |info| info.len())
+        };
+        match self {
+            Self::Roster(page) => page.users.iter().map(of_user).sum(),
+            Self::Members(page) => page.members.iter().map(|it| of_user(&it.user)).sum(),
+            Self::Cached { cached, .. } => cached.iter().map(|it| it.publication.bytes()).sum(),
+            Self::Channels(page) => {
+                let names = page.channels.iter();
+                names
+                    .map(|(name, _)| ENTRY_BYTES + name.as_str().len())
+                    .sum()
+            }
+            Self::History(page) => page.messages.iter().map(|(_, it)| it.bytes()).sum(),
+            Self::Channel(_) | Self::Standing { .. } => 0,
+        }
+    }
+
     /// The fence of the owner that answered.
     pub fn fence(&self) -> Fence {
         match self {

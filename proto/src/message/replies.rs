@@ -176,6 +176,18 @@ pub struct Joined {
     pub cached: Option<CachedEvent>,
 }
 
+impl Joined {
+    /// The approximate size of its publications.
+    pub fn content_bytes(&self) -> usize {
+        let missed = match &self.missed {
+            MissedPublications::Publications(publications) => &publications[..],
+            MissedPublications::Gap(_) => &[],
+        };
+        let cached = self.cached.iter().map(|cached| &cached.publication);
+        missed.iter().chain(cached).map(|it| it.bytes()).sum()
+    }
+}
+
 /// What was published between the position in a join and the position in its answer.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -224,4 +236,10 @@ pub enum Refusal {
     DiskFull,
     /// The shard has no room for the standing of another user of this app. Since format 3.
     StandingsFull,
+    /// The answer to a join or a query has more content than the request allows. A join is
+    /// registered all the same. Since format 4.
+    TooLarge {
+        /// The bytes of that content.
+        bytes: u32,
+    },
 }

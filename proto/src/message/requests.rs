@@ -1,6 +1,7 @@
 //! What gateways ask of nodes.
 
-use serde::{Deserialize, Serialize};
+use serde::ser::SerializeStruct;
+use serde::{Deserialize, Serialize, Serializer};
 
 use super::{CopyStandings, Query, ReadShared, Repair};
 use crate::channel::ChannelKey;
@@ -176,7 +177,7 @@ pub struct Idempotency {
 pub struct Digest(pub u128);
 
 /// Registers interest and asks for missed publications, in one atomic message.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Deserialize)]
 pub struct Join {
     /// The shard, as computed by the gateway.
     pub shard: ShardId,
@@ -193,8 +194,39 @@ pub struct Join {
     pub version: u64,
     /// Whether the gateway receives [`Reply::Subscribers`](super::Reply::Subscribers) for this channel. It then also
     /// keeps `count` up to date, in connections.
-    #[serde(default, skip_serializing_if = "is_false")]
+    #[serde(default)]
     pub is_counted: bool,
+    /// Format 4: the most [content](super::Joined::content_bytes) that the answer may have.
+    #[serde(default)]
+    pub bytes_max: Option<u32>,
+    /// Format 4: whether a client with a token or a signature waits for the channel.
+    #[serde(default)]
+    pub is_signed: bool,
+}
+
+/// Fields are encoded by position, so only trailing ones can be omitted.
+impl Serialize for Join {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        let is_set = [self.is_counted, self.bytes_max.is_some(), self.is_signed];
+        let further = is_set.iter().rposition(|it| *it).map_or(0, |at| at + 1);
+        let mut fields = to.serialize_struct("Join", 6 + further)?;
+        fields.serialize_field("shard", &self.shard)?;
+        fields.serialize_field("fence", &self.fence)?;
+        fields.serialize_field("key", &self.key)?;
+        fields.serialize_field("count", &self.count)?;
+        fields.serialize_field("since", &self.since)?;
+        fields.serialize_field("version", &self.version)?;
+        if further > 0 {
+            fields.serialize_field("is_counted", &self.is_counted)?;
+        }
+        if further > 1 {
+            fields.serialize_field("bytes_max", &self.bytes_max)?;
+        }
+        if further > 2 {
+            fields.serialize_field("is_signed", &self.is_signed)?;
+        }
+        fields.end()
+    }
 }
 
 /// From where a join asks for publications.

@@ -62,6 +62,7 @@ impl RuleBook {
         for table in &self.of_nodes {
             let theirs = table.rules(key);
             (rules.standby, rules.is_durable) = (theirs.standby, theirs.is_durable);
+            rules.asks_for_disk = theirs.asks_for_disk;
             if table.is_whole()
                 && (std::mem::take(&mut is_first)
                     || theirs.history.publications < rules.history.publications)

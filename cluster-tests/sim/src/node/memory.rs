@@ -41,10 +41,6 @@ impl Memory {
             published: 0,
         }
     }
-
-    fn is_short(&self) -> bool {
-        self.budget.is_evicting() || !self.budget.refused().is_none()
-    }
 }
 
 pub(super) fn is_flood(app: &AppId) -> bool {
@@ -106,6 +102,8 @@ impl Node {
                     since: Since::Now,
                     version: number,
                     is_counted: false,
+                    bytes_max: None,
+                    is_signed: false,
                 })
             });
             let requests = join.into_iter().chain([Request::Publish(publish)]);
@@ -120,7 +118,11 @@ impl Node {
 
     /// Lets all tasks report while memory is short.
     pub(super) fn hurry_reports(&mut self) {
-        if let Some(memory) = self.memory.as_mut().filter(|memory| memory.is_short()) {
+        if let Some(memory) = self
+            .memory
+            .as_mut()
+            .filter(|memory| memory.budget.is_short())
+        {
             memory.schedules = std::array::from_fn(|_| memory.budget.schedule());
         }
     }
@@ -139,11 +141,7 @@ impl Node {
         let mut pressure = self.report(at, usage, trace);
         let shards = &mut self.workers[at].shards;
         shards.handle(now, Input::Refuse(pressure.refused), effects);
-        shards.handle(
-            now,
-            Input::RefuseClients(pressure.of_clients, pressure.of_commands),
-            effects,
-        );
+        shards.handle(now, Input::RefusePartly(pressure.partly), effects);
         shards.evict(now, &mut pressure.eviction, effects);
         self.check_evicted(&pressure.eviction.evicted, trace);
     }

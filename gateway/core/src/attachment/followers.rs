@@ -17,6 +17,14 @@ impl Followers {
         self.confirmed
     }
 
+    pub(super) fn all(&self) -> Workers {
+        let mut all = self.confirmed;
+        for (worker, _) in &self.waiting {
+            all.insert(*worker);
+        }
+        all
+    }
+
     pub(super) fn count(&self) -> u32 {
         self.confirmed.len() + self.waiting.len() as u32
     }

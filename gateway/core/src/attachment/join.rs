@@ -39,6 +39,8 @@ pub(super) struct JoinState {
     /// The last answer had another epoch than the position. Only a join from the position
     /// itself shows whether that epoch continues it.
     has_other_epoch: bool,
+    /// The join waits for an allowance. The one that replaces it covers what arrives meanwhile.
+    pub(super) is_deferred: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -115,6 +117,7 @@ impl JoinState {
 
     pub(super) fn begin(&mut self, version: u64, since: Since) {
         (self.pending, self.last_version) = (Some(PendingJoin { version, since }), version);
+        self.is_deferred = false;
     }
 
     /// The answer has been applied. `is_behind`: later publications are known to exist.
@@ -125,6 +128,7 @@ impl JoinState {
             is_stale: false,
             is_behind: is_behind || !is_attached || self.is_stale,
             has_other_epoch: !is_attached,
+            is_deferred: false,
         };
         self.ask_if(self.is_behind)
     }

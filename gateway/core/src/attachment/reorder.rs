@@ -26,6 +26,10 @@ impl ReorderBuffer {
         self.publications.is_empty()
     }
 
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// Adds a publication, and drops those of another epoch. `false`: there is no room for it.
     pub(super) fn insert(&mut self, epoch: Epoch, publication: Arc<Publication>) -> bool {
         if self.epoch != Some(epoch) {

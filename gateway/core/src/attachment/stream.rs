@@ -63,6 +63,11 @@ impl Stream {
         self.cache.get().cloned()
     }
 
+    /// The memory of the retained publication.
+    pub(super) fn kept_bytes(&self) -> usize {
+        self.cache.get().map_or(0, |kept| kept.publication.bytes())
+    }
+
     /// Attaches the channel if the owner has the epoch of the position, and detaches it
     /// otherwise. Returns whether it is attached.
     pub(super) fn attach(&mut self, epoch: Epoch) -> bool {

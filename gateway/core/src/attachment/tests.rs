@@ -747,7 +747,7 @@ proptest! {
                     prop_assert!(gap.latest.offset.0 >= expected, "a gap is one");
                     expected = gap.latest.offset.0 + 1;
                 }
-                Step::Attached { .. } | Step::Stored { .. } => {}
+                Step::Attached { .. } | Step::Stored { .. } | Step::Delayed { .. } => {}
                 Step::Registered { .. } | Step::Welcome { .. } | Step::Refused { .. } | Step::Members { .. } => {
                     prop_assert!(false, "nobody is a member");
                 }

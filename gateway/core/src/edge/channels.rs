@@ -13,6 +13,7 @@ use proto::time::Timestamp;
 use super::context::{ChannelAddress, Context};
 use super::effect::Effect;
 use crate::attachment::{Ask, Attachment};
+use crate::memory::Shares;
 use crate::step::Step;
 
 /// How long delivered publications are kept for clients that resume. Clients of a gateway
@@ -30,6 +31,37 @@ pub(super) struct Channels {
     pub(super) active: usize,
     /// The same for the channels of users.
     pub(super) users: usize,
+    memory: Memory,
+    lingering_bytes_max: usize,
+}
+
+/// The bytes of the channels.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Memory {
+    followed: usize,
+    /// Of those without a subscriber.
+    lingering: usize,
+}
+
+impl Memory {
+    fn of(&mut self, is_followed: bool) -> &mut usize {
+        match is_followed {
+            true => &mut self.followed,
+            false => &mut self.lingering,
+        }
+    }
+
+    fn remove(&mut self, attachment: &Attachment) {
+        let (bytes, was_followed) = attachment.counted;
+        *self.of(was_followed) -= bytes as usize;
+    }
+
+    fn recount(&mut self, key: &ChannelKey, attachment: &mut Attachment) {
+        self.remove(attachment);
+        let bytes = attachment.bytes() + key.channel.as_str().len();
+        attachment.counted = (bytes as u32, attachment.is_followed());
+        *self.of(attachment.is_followed()) += bytes;
+    }
 }
 
 #[derive(Debug, Default)]
@@ -41,26 +73,44 @@ struct ShardChannels {
 }
 
 impl Channels {
-    /// `window_bytes`: the limit for the windows of all channels together.
-    pub(super) fn new(shards: u16, window_bytes: usize) -> Self {
+    pub(super) fn new(shards: u16, shares: &Shares) -> Self {
         Self {
             shards: (0..shards).map(|_| ShardChannels::default()).collect(),
-            windows: RecentPublications::new(window_bytes, WINDOW_AGE),
+            windows: RecentPublications::new(shares.window_bytes, WINDOW_AGE),
             steps: Vec::new(),
             active: 0,
             users: 0,
+            memory: Memory::default(),
+            lingering_bytes_max: shares.lingering_bytes,
         }
     }
 
     pub(super) fn check_invariants(&self) {
+        let mut memory = Memory::default();
         for shard in &self.shards {
             let mut digest = InterestDigest::default();
             for (key, attachment) in &shard.attachments {
                 attachment.check_invariants();
                 digest.insert(key);
+                *memory.of(attachment.is_followed()) += attachment.counted.0 as usize;
             }
             assert_eq!(digest, shard.digest);
         }
+        assert_eq!(memory, self.memory);
+    }
+
+    /// The memory of the channels that have subscribers.
+    pub(super) fn followed_bytes(&self) -> usize {
+        self.memory.followed
+    }
+
+    /// A channel has lost its last subscriber. Returns whether there is room for it to linger.
+    pub(super) fn may_linger(&mut self, channel: &ChannelAddress) -> bool {
+        let shard = &mut self.shards[usize::from(channel.shard.0)];
+        if let Some(attachment) = shard.attachments.get_mut(&channel.key) {
+            self.memory.recount(&channel.key, attachment);
+        }
+        self.memory.lingering <= self.lingering_bytes_max
     }
 
     pub(super) fn count(&self) -> usize {
@@ -114,7 +164,9 @@ impl Channels {
 
     pub(super) fn remove(&mut self, channel: &ChannelAddress) {
         let shard = &mut self.shards[usize::from(channel.shard.0)];
-        shard.attachments.swap_remove(&channel.key);
+        if let Some(attachment) = shard.attachments.swap_remove(&channel.key) {
+            self.memory.remove(&attachment);
+        }
         shard.digest.remove(&channel.key);
         shard.check_digest();
         // There are many shards, so unused memory adds up.
@@ -133,6 +185,7 @@ impl Channels {
         let shard = &mut self.shards[usize::from(channel.shard.0)];
         let attachment = shard.attachments.get_mut(&channel.key)?;
         let ask = change(attachment, &mut self.steps);
+        self.memory.recount(&channel.key, attachment);
         for step in self.steps.drain(..) {
             if let Step::Stored { offset, bytes } = step {
                 self.windows

@@ -1,6 +1,7 @@
 //! What the parts of the edge share while they handle one input.
 
 use proto::channel::ChannelKey;
+use proto::format::Format;
 use proto::id::{ConnectionId, GatewayRef};
 use proto::message::Request;
 use proto::shard::ShardId;
@@ -51,6 +52,7 @@ impl Versions {
 pub(super) struct Context<'a> {
     pub(super) now: Timestamp,
     pub(super) me: &'a GatewayRef,
+    pub(super) format: Format,
     pub(super) owners: &'a Owners,
     pub(super) versions: &'a mut Versions,
     pub(super) timers: &'a mut Timers<Timer>,
@@ -58,6 +60,12 @@ pub(super) struct Context<'a> {
 }
 
 impl Context<'_> {
+    /// The `bytes_max` of a request with this [allowance](super::allowances). Before format 4, owners
+    /// send all content at once.
+    pub(super) fn bytes_max(&self, allowance: u32) -> Option<u32> {
+        (self.format >= Format::Four).then_some(allowance)
+    }
+
     /// Sends a request to the owner of a shard.
     pub(super) fn send(&mut self, shard: ShardId, request: Request) {
         self.effects.push(self.owners[shard].request(request));

@@ -2,6 +2,8 @@
 //! answer to a join may end a pass. [`Following`] borrows these parts for one input and
 //! connects them.
 
+mod delays;
+
 use std::time::Duration;
 
 use proto::channel::ChannelKey;
@@ -12,6 +14,7 @@ use proto::quota::Quota;
 use proto::rules::{RuleBook, Source};
 use proto::shard::ShardId;
 
+use super::allowances::Allowances;
 use super::channels::Channels;
 use super::context::{ChannelAddress, Context, Timer};
 use super::effect::Effect;
@@ -37,6 +40,7 @@ pub(super) struct Following<'a> {
     pub(super) joins: &'a mut Joins,
     pub(super) passes: &'a mut Passes,
     pub(super) queries: &'a mut Queries,
+    pub(super) allowances: &'a mut Allowances,
 }
 
 impl Following<'_> {
@@ -149,11 +153,22 @@ impl Following<'_> {
             self.joins.check_count(&channel, attachment);
         }
         if !attachment.is_followed() {
-            let leave_at = self.context.now + LINGER;
-            attachment.leave_at = Some(leave_at);
             self.channels.active -= usize::from(was_followed && !channel.key.is_internal());
             self.channels.users -= usize::from(was_followed && channel.key.channel.is_of_user());
-            self.context.timers.set(leave_at, Timer::Linger(channel));
+            self.linger(channel);
+        }
+    }
+
+    /// Plans to leave a channel without subscribers. Without room for it, that happens at once.
+    fn linger(&mut self, channel: ChannelAddress) {
+        let has_room = self.channels.may_linger(&channel);
+        let leave_at = self.context.now + LINGER * u32::from(has_room);
+        if let Some(attachment) = self.channels.get_mut(&channel) {
+            attachment.leave_at = Some(leave_at);
+        }
+        match has_room {
+            true => self.context.timers.set(leave_at, Timer::Linger(channel)),
+            false => self.leave_if_unfollowed(&channel),
         }
     }
 
@@ -272,6 +287,7 @@ impl Following<'_> {
     /// Sends the joins that have room: those that wait, those of passes, and those that state a number
     /// of subscribers.
     pub(super) fn send_joins(&mut self, quota: &mut Quota) {
+        self.send_with_allowances(quota);
         self.joins.is_blocked = false;
         self.joins
             .send_queued(&mut self.context, self.channels, quota);

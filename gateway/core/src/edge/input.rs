@@ -50,6 +50,11 @@ pub enum Input {
         /// The channel.
         key: ChannelKey,
     },
+    /// A client with a token or a signature waits for a channel for which the owner has no memory.
+    Sign {
+        /// The channel.
+        key: ChannelKey,
+    },
     /// A worker has lost its last subscriber of a channel.
     Unfollow {
         /// The worker.

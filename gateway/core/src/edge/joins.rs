@@ -3,7 +3,8 @@
 //! Each owner has a **window** of joins that are on their way, and answers make room for the next
 //! ones. Joins for which clients wait go first, and have a second window, so they never wait behind
 //! a [pass](super::passes). A join without an answer leaves its window and queues up again, so that a
-//! shard which does not answer delays no other.
+//! shard which does not answer delays no other. A join whose answer has content leaves its window too,
+//! and waits for an [allowance](super::allowances).
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::time::Duration;
@@ -15,10 +16,14 @@ use proto::time::Timestamp;
 
 use super::channels::Channels;
 use super::context::{ChannelAddress, Context, Timer};
+use super::effect::Effect;
 use crate::attachment::Attachment;
+use crate::step::Delay;
 
 /// After how long without an answer a join is sent again.
 const RETRY: Duration = Duration::from_secs(1);
+/// How often workers learn that a join still waits for its allowance.
+const REMIND_EVERY: Duration = Duration::from_secs(5);
 /// Most joins in a window.
 pub(super) const WINDOW: usize = 2_048;
 
@@ -60,6 +65,9 @@ struct PendingJoin {
     /// The owner in whose window it counts.
     sent_to: Option<NodeId>,
     is_repeated: bool,
+    /// Whether it waits for an allowance. It is not sent meanwhile.
+    is_deferred: bool,
+    is_signed: bool,
     /// When it is sent again. Timers that expire earlier are outdated. `None`: it is in a queue.
     due: Option<Timestamp>,
 }
@@ -95,23 +103,44 @@ impl Joins {
             None,
             "a channel waits for one join at a time"
         );
-        let version = context.versions.take();
-        attachment.set_asked(version);
-        let join = PendingJoin {
-            channel: channel.clone(),
-            priority,
-            sent_to: None,
-            is_repeated: false,
-            due: None,
-        };
-        let earlier = self.pending.insert(version, join);
-        assert!(earlier.is_none(), "a version is used once");
+        let version = self.insert(context, channel, attachment, priority);
         let owner = &context.owners[channel.shard].owner.id;
         if self.has_room(owner, priority) {
-            self.send(context, version, attachment);
+            self.send(context, version, attachment, 0);
         } else {
             self.window(owner, priority).queue.push_back(version);
         }
+    }
+
+    /// Sends a join with a new version and an allowance, in place of the unanswered one.
+    pub(super) fn begin_with_allowance(
+        &mut self,
+        context: &mut Context<'_>,
+        channel: &ChannelAddress,
+        attachment: &mut Attachment,
+        allowance: u32,
+    ) -> u64 {
+        let _ = attachment.restate();
+        let version = self.insert(context, channel, attachment, Priority::Urgent);
+        self.send(context, version, attachment, allowance);
+        version
+    }
+
+    /// The answer to a join has content. Returns whether that is news.
+    pub(super) fn defer(&mut self, context: &mut Context<'_>, version: u64) -> bool {
+        self.leave_window(version);
+        let Some(join) = self.pending.get_mut(&version).filter(|it| !it.is_deferred) else {
+            return false;
+        };
+        (join.is_deferred, join.due) = (true, Some(context.now));
+        self.repeat_after(context, version, REMIND_EVERY);
+        true
+    }
+
+    /// A client with a token or a signature waits for a join. Returns whether that is news.
+    pub(super) fn sign(&mut self, version: u64) -> bool {
+        let join = self.pending.get_mut(&version);
+        join.is_some_and(|join| !std::mem::replace(&mut join.is_signed, true))
     }
 
     /// Whether another join may be sent to an owner. If not, the next answer serves the queues.
@@ -125,15 +154,25 @@ impl Joins {
     }
 
     /// The timer of a join has expired.
-    pub(super) fn repeat(&mut self, context: &Context<'_>, version: u64) {
-        let Some(join) = self.pending.get_mut(&version) else {
+    pub(super) fn repeat(&mut self, context: &mut Context<'_>, channels: &Channels, version: u64) {
+        let is_due = |join: &&mut PendingJoin| join.due.is_some_and(|due| due <= context.now);
+        let Some(join) = self.pending.get_mut(&version).filter(is_due) else {
             return;
         };
-        if join.due.take_if(|due| *due <= context.now).is_some() {
-            let (owner, priority) = (&context.owners[join.channel.shard].owner.id, join.priority);
+        let ChannelAddress { shard, key } = &join.channel;
+        if !join.is_deferred {
+            join.due = None;
+            let (owner, priority) = (&context.owners[*shard].owner.id, join.priority);
             self.leave_window(version);
-            self.window(owner, priority).queue.push_back(version);
+            return self.window(owner, priority).queue.push_back(version);
         }
+        let attachment = channels.get(*shard, key);
+        let Some(attachment) = attachment.filter(|it| it.asked() == Some(version)) else {
+            return self.end(version);
+        };
+        let (key, step) = (key.clone(), attachment.delayed(Delay::Allowance));
+        context.effects.push(Effect::Step { key, step });
+        self.repeat_after(context, version, REMIND_EVERY);
     }
 
     /// Sends the joins that wait, as far as they have room. Those of the later window get at most half
@@ -164,12 +203,15 @@ impl Joins {
                     && let Some(version) =
                         quota.next(|| self.window(owner, priority).queue.pop_front())
                 {
+                    if self.pending.get(&version).is_some_and(|it| it.is_deferred) {
+                        continue;
+                    }
                     let channel = self
                         .channel(version)
                         .and_then(|channel| channels.get_mut(channel));
                     match channel.filter(|attachment| attachment.asked() == Some(version)) {
                         Some(attachment) => {
-                            self.send(context, version, attachment);
+                            self.send(context, version, attachment, 0);
                             room -= 1;
                         }
                         None => self.end(version),
@@ -230,7 +272,36 @@ impl Joins {
         }
     }
 
-    fn send(&mut self, context: &mut Context<'_>, version: u64, attachment: &mut Attachment) {
+    fn insert(
+        &mut self,
+        context: &mut Context<'_>,
+        channel: &ChannelAddress,
+        attachment: &mut Attachment,
+        priority: Priority,
+    ) -> u64 {
+        let version = context.versions.take();
+        attachment.set_asked(version);
+        let join = PendingJoin {
+            channel: channel.clone(),
+            priority,
+            sent_to: None,
+            is_repeated: false,
+            is_deferred: false,
+            is_signed: false,
+            due: None,
+        };
+        let earlier = self.pending.insert(version, join);
+        assert!(earlier.is_none(), "a version is used once");
+        version
+    }
+
+    fn send(
+        &mut self,
+        context: &mut Context<'_>,
+        version: u64,
+        attachment: &mut Attachment,
+        allowance: u32,
+    ) {
         let pending = self
             .pending
             .get_mut(&version)
@@ -244,6 +315,8 @@ impl Joins {
             since: attachment.asked_since(),
             version,
             is_counted: attachment.needs_sum(),
+            bytes_max: context.bytes_max(allowance),
+            is_signed: pending.is_signed,
         };
         if let Some(counting) = attachment.counting() {
             counting.state(pending.is_repeated);

@@ -1,14 +1,15 @@
 //! Queries to owners: member lists of followed channels, and queries of backends. Each goes
-//! to one owner, and is repeated until it is answered or has timed out.
+//! to one owner, and is repeated until it is answered or has timed out. One whose answer has
+//! content waits for an [allowance](super::allowances).
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
 use proto::error::ErrorCode;
-use proto::id::{ConnectionId, GatewayRef};
+use proto::id::{AppId, ConnectionId, GatewayRef};
 use proto::message::{Query, QueryKind, Request};
-use proto::shard::ShardId;
+use proto::shard::{Fence, ShardId};
 use proto::time::Timestamp;
 
 use super::channels::Channels;
@@ -17,8 +18,7 @@ use super::effect::Effect;
 use crate::attachment::{Attachment, Turn};
 use crate::uplink::{DEADLINE, Ticket};
 
-/// After how long without an answer a query is repeated. Queries change nothing, so
-/// repeating them is harmless.
+/// After how long without an answer a query is repeated.
 const RETRY: Duration = Duration::from_millis(500);
 /// Unanswered queries at most. Beyond this, queries of backends are refused.
 const PENDING_MAX: usize = 65_536;
@@ -34,6 +34,10 @@ pub(super) struct Queries {
 struct PendingQuery {
     shard: ShardId,
     subject: Subject,
+    /// The id by which its subject knows it. It gets another one with each allowance.
+    first_id: u64,
+    /// The fence of the owner for whose content it waits. It is not sent meanwhile.
+    deferred_under: Option<Fence>,
     /// When it is sent again. Timers that expire earlier are outdated.
     due: Timestamp,
 }
@@ -132,28 +136,72 @@ impl Queries {
         }
     }
 
+    /// The answer to a query has content. Returns its app if that is news.
+    pub(super) fn defer(&mut self, id: u64, fence: Fence) -> Option<&AppId> {
+        let query = self.pending.get_mut(&id)?;
+        let is_news = query.deferred_under.replace(fence).is_none();
+        is_news.then(|| query.subject.app())?
+    }
+
+    /// Sends a deferred query with a new id and an allowance. Returns that id, if it is still wanted.
+    pub(super) fn send_with_allowance(
+        &mut self,
+        context: &mut Context<'_>,
+        channels: &mut Channels,
+        (id, allowance): (u64, u32),
+    ) -> Option<u64> {
+        self.pending.get_mut(&id)?.deferred_under.take()?;
+        let query = self.pending.remove(&id)?;
+        self.last_id += 1;
+        self.pending.insert(self.last_id, query);
+        self.send_within(context, channels, self.last_id, allowance);
+        self.pending
+            .contains_key(&self.last_id)
+            .then_some(self.last_id)
+    }
+
     /// Sends a query, or ends it if its answer is no longer wanted.
     pub(super) fn send(&mut self, context: &mut Context<'_>, channels: &mut Channels, id: u64) {
-        let Some(query) = self.pending.get(&id) else {
+        self.send_within(context, channels, id, 0);
+    }
+
+    fn send_within(
+        &mut self,
+        context: &mut Context<'_>,
+        channels: &mut Channels,
+        id: u64,
+        allowance: u32,
+    ) {
+        let Some(query) = self.pending.get_mut(&id) else {
             return;
         };
-        if let Some(what) = query.subject.question(context.now, channels, id) {
-            let (shard, fence) = (query.shard, context.owners[query.shard].fence);
-            context.send(
+        let (shard, fence) = (query.shard, context.owners[query.shard].fence);
+        query.deferred_under.take_if(|known| *known != fence);
+        let is_deferred = query.deferred_under.is_some();
+        let Some(what) = query
+            .subject
+            .question(context.now, channels, query.first_id)
+        else {
+            let code = match is_deferred {
+                true => ErrorCode::Overloaded,
+                false => ErrorCode::Unavailable,
+            };
+            context.effects.extend(self.refuse(id, code));
+            self.end(id);
+            return;
+        };
+        if !is_deferred {
+            let bytes_max = context.bytes_max(allowance);
+            let query = Query {
+                id,
                 shard,
-                Request::Query(Query {
-                    id,
-                    shard,
-                    fence,
-                    what,
-                }),
-            );
-            self.repeat_after(context, id, RETRY);
-        } else if let Some(Subject::Backend { ticket, .. }) = self.end(id) {
-            context
-                .effects
-                .push(refusal(ticket, ErrorCode::Unavailable));
+                fence,
+                what,
+                bytes_max,
+            };
+            context.send(shard, Request::Query(query));
         }
+        self.repeat_after(context, id, RETRY);
     }
 
     /// The owner has refused a query. Only backends get this answer; other queries are repeated.
@@ -165,8 +213,10 @@ impl Queries {
         Some(refusal(ticket, code))
     }
 
-    pub(super) fn end(&mut self, id: u64) -> Option<Subject> {
-        self.pending.remove(&id).map(|query| query.subject)
+    /// Returns the subject, and the id by which that knows the query.
+    pub(super) fn end(&mut self, id: u64) -> Option<(u64, Subject)> {
+        let query = self.pending.remove(&id)?;
+        Some((query.first_id, query.subject))
     }
 
     fn begin(
@@ -183,6 +233,8 @@ impl Queries {
             PendingQuery {
                 shard,
                 subject,
+                first_id: self.last_id,
+                deferred_under: None,
                 due,
             },
         );
@@ -191,6 +243,17 @@ impl Queries {
 }
 
 impl Subject {
+    fn app(&self) -> Option<&AppId> {
+        match self {
+            Self::Roster(channel) | Self::Total(channel) => Some(&channel.key.app),
+            Self::Backend {
+                what: QueryKind::Channels { app, .. },
+                ..
+            } => Some(app),
+            Self::Backend { what, .. } => what.key().map(|key| &key.app),
+        }
+    }
+
     /// What the query with this id asks; `None`: its answer is no longer wanted.
     fn question(&self, now: Timestamp, channels: &mut Channels, id: u64) -> Option<QueryKind> {
         match self {

@@ -13,6 +13,7 @@ use proto::position::Position;
 use proto::shard::{Fence, MapUpdate, ShardId};
 use proto::time::Timestamp;
 
+use super::allowances::RequestId;
 use super::context::ChannelAddress;
 use super::continuity::{self, ClusterChange};
 use super::following::Following;
@@ -332,6 +333,7 @@ impl Edge {
         result: JoinResult,
         effects: &mut Vec<Effect>,
     ) {
+        self.allowances.release(RequestId::Join(version));
         let Some(channel) = self.joins.channel(version).cloned() else {
             return;
         };
@@ -367,18 +369,10 @@ impl Edge {
                     joins.repeat_after(&mut context, version, SOON);
                 }
             }
-            // The timer sends the join again. For a pass the join counts as
-            // answered: one channel without room must not delay the others.
-            Err(_) => {
-                let Following {
-                    mut context,
-                    passes,
-                    joins,
-                    ..
-                } = self.following(now, effects);
-                joins.refused(version);
-                passes.settle(&mut context, &channel, Some(version));
-            }
+            Err(Refusal::TooLarge { bytes }) => self
+                .following(now, effects)
+                .defer_join(&channel, version, bytes),
+            Err(_) => self.following(now, effects).refuse_join(&channel, version),
         }
     }
 
@@ -390,6 +384,7 @@ impl Edge {
         result: Result<QueryAnswer, Refusal>,
         effects: &mut Vec<Effect>,
     ) {
+        self.allowances.release(RequestId::Query(id));
         let Some(shard) = self.queries.shard(id) else {
             return;
         };
@@ -403,7 +398,7 @@ impl Edge {
                 queries.repeat_after(&mut context, id, SOON);
             }
             Ok(answer) if answer.fence() >= self.owners[shard].floor => {
-                let subject = self.queries.end(id).expect("the query is unanswered");
+                let (id, subject) = self.queries.end(id).expect("the query is unanswered");
                 if self.owners.hear(shard, from, answer.fence()) {
                     self.change_owner(now, shard, effects);
                 }
@@ -426,6 +421,9 @@ impl Edge {
             }
             Err(Refusal::Overloaded) if *from == self.owners[shard].owner => {
                 effects.extend(self.queries.refuse(id, ErrorCode::Overloaded));
+            }
+            Err(Refusal::TooLarge { bytes }) => {
+                self.following(now, effects).defer_query(shard, id, bytes)
             }
             Err(Refusal::DiskFull) => effects.extend(self.queries.refuse(id, ErrorCode::DiskFull)),
             // The timer repeats the query.

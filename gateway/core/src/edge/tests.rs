@@ -28,6 +28,7 @@ use crate::deliveries::Deliveries;
 use crate::step::{FollowId, Place};
 use crate::workers::WorkerId;
 
+mod allowances;
 mod asking;
 mod cluster;
 mod continuity;
@@ -434,4 +435,19 @@ fn an_unanswered_publish_ends_as_unknown() {
         answer,
         Some((5_000, Ticket(10), Err(ErrorCode::UnknownOutcome)))
     );
+}
+
+#[test]
+fn channels_count_while_they_are_followed_and_linger_only_within_their_share() {
+    let (mut bench, mut shares) = (Bench::new(), Shares::of(None));
+    shares.lingering_bytes = 1_000;
+    bench.edge = bench.edge.with_shares(&shares);
+    bench.attach("a", 0);
+    bench.attach("b", 0);
+    assert!(bench.edge.memory() > shares.lingering_bytes);
+    for key in [key("a"), key("b")] {
+        bench.tell(0, Input::Unfollow { worker: W, key });
+    }
+    assert_eq!((bench.edge.memory(), bench.edge.channels()), (0, 1));
+    bench.edge.check_invariants();
 }

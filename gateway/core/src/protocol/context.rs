@@ -24,7 +24,7 @@ use crate::history::Rewind;
 use crate::output::{Output, Sent, Write};
 use crate::protocol::RefusedRequest;
 use crate::websocket::Deflater;
-use crate::work::{KEPT_BYTES_MAX, Ledger, Party, Payer, Work};
+use crate::work::{KEPT_BYTES_MAX, Work};
 
 /// The connection, as its session sees it.
 pub struct Context<'a> {
@@ -44,8 +44,8 @@ pub struct Context<'a> {
     pub may_call_proxy: bool,
     /// The bytes that answers may still take for what could also follow in shared frames.
     pub answer_room: usize,
-    /// What the session keeps for the client, and what all clients of the worker do.
-    pub(crate) kept: (usize, &'a Ledger),
+    /// What the session has reserved for the client.
+    pub(crate) kept: usize,
     pub(crate) output: &'a mut Output,
     pub(crate) socket: &'a mut dyn io::Write,
     /// Set if the client has compression.
@@ -255,6 +255,11 @@ impl Context<'_> {
         self.output.outbox.owe();
     }
 
+    /// Counts a part of an answer that is sent later.
+    pub fn take_answer_room(&mut self, bytes: usize) {
+        self.writes.answered += bytes;
+    }
+
     /// Queues the retained message of a cache channel, if it has a shared frame, and counts it.
     pub fn send_broadcast(&mut self, broadcast: &Broadcast, encoding: Encoding) {
         if let Encoded::Frame(frame) = broadcast.encoded(encoding) {
@@ -321,23 +326,20 @@ impl Context<'_> {
 
     /// Reserves bytes that the client has chosen, and that the session keeps. `false`: there is no room.
     pub fn reserve(&mut self, bytes: usize) -> bool {
-        let (kept, ledger) = self.kept;
-        let payer = || Payer(self.connection.app().id.clone(), Party::Clients);
-        let has_room =
-            bytes == 0 || kept + bytes <= KEPT_BYTES_MAX && ledger.has_room(&payer(), bytes);
+        let has_room = self.kept + bytes <= KEPT_BYTES_MAX;
         if has_room {
-            self.set_kept(kept + bytes);
+            self.set_kept(self.kept + bytes);
         }
         has_room
     }
 
     /// Returns bytes that were reserved.
     pub fn release(&mut self, bytes: usize) {
-        self.set_kept(self.kept.0 - bytes);
+        self.set_kept(self.kept - bytes);
     }
 
     fn set_kept(&mut self, bytes: usize) {
-        if std::mem::replace(&mut self.kept.0, bytes) != bytes {
+        if std::mem::replace(&mut self.kept, bytes) != bytes {
             self.act(Action::Keep(bytes));
         }
     }

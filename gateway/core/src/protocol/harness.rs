@@ -13,7 +13,6 @@ use proto::time::Timestamp;
 use super::{Action, Context, Frame, Session, Subscriptions};
 use crate::connection::{Connection, Limits};
 use crate::output::Output;
-use crate::work::{Ledger, Resource};
 
 pub(super) struct Harness {
     pub(super) session: Box<dyn Session>,
@@ -81,7 +80,7 @@ impl Harness {
             has_held_input: false,
             may_call_proxy: true,
             answer_room: usize::MAX,
-            kept: (self.kept, &Ledger::new(Resource::Kept, usize::MAX)),
+            kept: self.kept,
             output: &mut self.output,
             socket: &mut io::sink(),
             deflater: None,
@@ -89,7 +88,7 @@ impl Harness {
             writes: Default::default(),
         };
         act(&mut *self.session, &mut context);
-        self.kept = context.kept.0;
+        self.kept = context.kept;
         response
             .actions
             .retain(|action| !matches!(action, Action::Note(_)));

@@ -40,6 +40,12 @@ pub trait Session: fmt::Debug + Send {
         false
     }
 
+    /// The memory that has grown with what the client has asked for, except what it has
+    /// [reserved](Context::reserve). The worker asks whenever it asks for [`due`](Self::due).
+    fn bytes(&self) -> usize {
+        0
+    }
+
     /// Whether the next command must wait for a notice. The worker holds the client's input until then,
     /// beginning with what [`receive`](Self::receive) has returned.
     fn is_waiting(&self) -> bool {

@@ -48,6 +48,14 @@ impl Grant {
     /// What operators learn about a token [with an invalid user](Self::has_invalid_user).
     pub const INVALID_USER: &str = "the token is accepted without its user, so the backend cannot disconnect or reach its clients; the id of a user has at most 128 bytes, and no control characters";
 
+    /// Its memory, without the terms.
+    pub(crate) fn bytes(&self) -> usize {
+        let lists = [&self.subscribe, &self.publish, &self.client_events];
+        let patterns: usize = lists.into_iter().flatten().map(Pattern::bytes).sum();
+        let info = self.user.as_ref().and_then(|user| user.info.as_deref());
+        size_of::<Self>() + patterns + info.map_or(0, str::len)
+    }
+
     /// What its author has probably not meant, although the token is valid.
     pub fn warnings(&self) -> impl Iterator<Item = &'static str> {
         let lasts_for_ever = self.exp != u64::MAX && self.valid_for > CENTURY;

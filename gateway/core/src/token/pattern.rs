@@ -52,6 +52,12 @@ impl Pattern {
         })
     }
 
+    pub(super) fn bytes(&self) -> usize {
+        let values = self.choices.iter().flat_map(|(_, values)| values);
+        let values: usize = values.map(|it| size_of::<String>() + it.len()).sum();
+        size_of::<Self>() + self.rest.len() + values
+    }
+
     pub(super) fn covers(&self, channel: &ChannelName) -> bool {
         let (kind, mut name) = (channel.kind(), channel.as_str());
         let is_meant = match self.choices.first() {

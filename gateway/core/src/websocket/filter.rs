@@ -1,7 +1,7 @@
-//! Takes compressed messages out of a client's input, because tungstenite refuses the bit that
-//! marks them (RSV1). All other frames pass unchanged, also between the fragments of a message.
+//! Takes the messages out of a client's input, and passes only control frames to tungstenite. That
+//! refuses the bit which marks compression (RSV1), and keeps a buffer as large as the largest message.
 //!
-//! A filter holds memory only while a compressed message is incomplete.
+//! A filter holds memory only while a message is incomplete.
 
 use std::io::Cursor;
 use std::mem;
@@ -11,9 +11,11 @@ use tungstenite::error::{CapacityError, ProtocolError};
 use tungstenite::protocol::frame::FrameHeader;
 use tungstenite::protocol::frame::coding::{Data, OpCode};
 
-use super::{Compressed, MESSAGE_BYTES_MAX};
+use super::{Compressed, Event, MESSAGE_BYTES_MAX, Message};
 
 const HEADER_BYTES_MAX: usize = 14;
+/// RFC 6455, 5.5.
+const CONTROL_BYTES_MAX: u64 = 125;
 
 /// The position in the input of one client.
 #[derive(Debug, Default)]
@@ -23,19 +25,28 @@ pub(super) struct Filter {
     header_bytes: u8,
     /// `None`: a header comes next.
     payload: Option<Payload>,
-    /// The compressed message that has begun and not ended.
-    compressed: Option<Compressed>,
-    /// Whether an uncompressed message has begun and not ended.
-    is_in_plain_message: bool,
+    /// The message that has begun and not ended.
+    message: Option<Incomplete>,
+    /// Whether the client may send compressed messages.
+    compresses: bool,
+    /// Whether messages are dropped, because the connection is being closed.
+    discards: bool,
+}
+
+#[derive(Debug)]
+struct Incomplete {
+    is_text: bool,
+    is_compressed: bool,
+    payload: Vec<u8>,
 }
 
 /// The rest of the current frame.
 #[derive(Debug)]
 enum Payload {
-    Plain {
-        left: u64,
+    Control {
+        left: u32,
     },
-    Compressed {
+    Data {
         left: u32,
         /// Rotated, so that its first byte applies to the next byte of the input.
         mask: [u8; 4],
@@ -47,11 +58,46 @@ enum Payload {
 #[derive(Debug)]
 pub(super) enum Piece<'a> {
     /// Bytes for tungstenite.
-    Plain(&'a [u8]),
-    Compressed(Compressed),
+    Control(&'a [u8]),
+    Whole(Event),
+}
+
+impl Incomplete {
+    fn finish(self) -> Result<Event, Error> {
+        let Self {
+            is_text,
+            is_compressed,
+            payload,
+        } = self;
+        Ok(match (is_compressed, is_text) {
+            (true, _) => Event::Compressed(Compressed { is_text, payload }),
+            (false, true) => Event::Message(Message::Text(String::from_utf8(payload)?)),
+            (false, false) => Event::Message(Message::Binary(payload.into())),
+        })
+    }
 }
 
 impl Filter {
+    pub(super) fn new(compresses: bool) -> Self {
+        Self {
+            compresses,
+            ..Self::default()
+        }
+    }
+
+    /// The memory of the incomplete message.
+    pub(super) fn bytes(&self) -> usize {
+        self.message.as_ref().map_or(0, |it| it.payload.capacity())
+    }
+
+    /// Drops the incomplete message and all later ones. Control frames still pass.
+    pub(super) fn discard(&mut self) {
+        self.discards = true;
+        if let Some(message) = &mut self.message {
+            message.payload = Vec::new();
+        }
+    }
+
     /// Takes bytes from the input up to the next piece. `None`: the input is used up.
     pub(super) fn next_piece<'a, 'i: 'a>(
         &'a mut self,
@@ -59,29 +105,29 @@ impl Filter {
     ) -> Result<Option<Piece<'a>>, Error> {
         loop {
             match &mut self.payload {
-                Some(Payload::Plain { left: 0 }) => self.payload = None,
-                Some(Payload::Compressed {
+                Some(Payload::Control { left: 0 }) => self.payload = None,
+                Some(Payload::Data {
                     left: 0, is_final, ..
                 }) => {
-                    let message = self.compressed.take_if(|_| *is_final);
+                    let message = self.message.take_if(|_| *is_final);
                     self.payload = None;
-                    if let Some(message) = message {
-                        return Ok(Some(Piece::Compressed(message)));
+                    if let Some(message) = message.filter(|_| !self.discards) {
+                        return Ok(Some(Piece::Whole(message.finish()?)));
                     }
                 }
                 _ if input.is_empty() => return Ok(None),
-                Some(Payload::Plain { left }) => {
+                Some(Payload::Control { left }) => {
                     let bytes = take(input, *left);
-                    *left -= bytes.len() as u64;
-                    return Ok(Some(Piece::Plain(bytes)));
+                    *left -= bytes.len() as u32;
+                    return Ok(Some(Piece::Control(bytes)));
                 }
-                Some(Payload::Compressed { left, mask, .. }) => {
-                    let bytes = take(input, u64::from(*left));
-                    let unmasked = bytes.iter().zip(mask.iter().cycle());
-                    let message = self.compressed.as_mut().expect("its first frame began it");
-                    message
-                        .payload
-                        .extend(unmasked.map(|(byte, key)| byte ^ key));
+                Some(Payload::Data { left, mask, .. }) => {
+                    let bytes = take(input, *left);
+                    if let Some(message) = self.message.as_mut().filter(|_| !self.discards) {
+                        let unmasked =
+                            (bytes.iter().enumerate()).map(|(at, byte)| byte ^ mask[at % 4]);
+                        message.payload.extend(unmasked);
+                    }
                     mask.rotate_left(bytes.len() % 4);
                     *left -= bytes.len() as u32;
                 }
@@ -90,8 +136,8 @@ impl Filter {
                         return Ok(None);
                     };
                     let payload = self.begin_frame(&header, length)?;
-                    if let Payload::Plain { .. } = self.payload.insert(payload) {
-                        return Ok(Some(Piece::Plain(&self.header[..size])));
+                    if let Payload::Control { .. } = self.payload.insert(payload) {
+                        return Ok(Some(Piece::Control(&self.header[..size])));
                     }
                 }
             }
@@ -118,45 +164,48 @@ impl Filter {
     }
 
     fn begin_frame(&mut self, header: &FrameHeader, length: u64) -> Result<Payload, Error> {
-        let OpCode::Data(kind) = header.opcode else {
-            return Ok(Payload::Plain { left: length });
+        let check_size = |size: u64| match size > MESSAGE_BYTES_MAX as u64 {
+            true => Err(Error::Capacity(CapacityError::MessageTooLong {
+                size: size as usize,
+                max_size: MESSAGE_BYTES_MAX,
+            })),
+            false => Ok(length as u32),
+        };
+        let left = check_size(length)?;
+        let kind = match header.opcode {
+            OpCode::Data(kind) => kind,
+            _ if length > CONTROL_BYTES_MAX => return Err(ProtocolError::ControlFrameTooBig.into()),
+            OpCode::Control(_) => return Ok(Payload::Control { left }),
         };
         let is_first = kind != Data::Continue;
-        if is_first && (self.is_in_plain_message || self.compressed.is_some()) {
-            return Err(ProtocolError::ExpectedFragment(kind).into());
-        }
-        if is_first && header.rsv1 {
-            self.compressed = Some(Compressed {
-                is_text: kind == Data::Text,
-                payload: Vec::new(),
-            });
-        }
-        let Some(message) = &self.compressed else {
-            self.is_in_plain_message = !header.is_final;
-            return Ok(Payload::Plain { left: length });
-        };
-        if header.rsv1 != is_first || header.rsv2 || header.rsv3 {
+        if header.rsv1 && !(is_first && self.compresses) || header.rsv2 || header.rsv3 {
             return Err(ProtocolError::NonZeroReservedBits.into());
         }
         let mask = header.mask.ok_or(ProtocolError::UnmaskedFrameFromClient)?;
-        let size = length.saturating_add(message.bytes() as u64);
-        if size > MESSAGE_BYTES_MAX as u64 {
-            return Err(Error::Capacity(CapacityError::MessageTooLong {
-                size: size as usize,
-                max_size: MESSAGE_BYTES_MAX,
-            }));
+        match (&self.message, is_first) {
+            (Some(_), true) => return Err(ProtocolError::ExpectedFragment(kind).into()),
+            (None, false) => return Err(ProtocolError::UnexpectedContinueFrame.into()),
+            (Some(message), false) => _ = check_size(length + message.payload.len() as u64)?,
+            (None, true) => {
+                self.message = Some(Incomplete {
+                    is_text: kind == Data::Text,
+                    is_compressed: header.rsv1,
+                    payload: Vec::new(),
+                });
+            }
         }
-        Ok(Payload::Compressed {
-            left: length as u32,
+        let is_final = header.is_final;
+        Ok(Payload::Data {
+            left,
             mask,
-            is_final: header.is_final,
+            is_final,
         })
     }
 }
 
 /// Removes at most this many bytes from the front of the input.
-fn take<'i>(input: &mut &'i [u8], most: u64) -> &'i [u8] {
-    let (taken, rest) = input.split_at(most.min(input.len() as u64) as usize);
+fn take<'i>(input: &mut &'i [u8], most: u32) -> &'i [u8] {
+    let (taken, rest) = input.split_at(input.len().min(most as usize));
     *input = rest;
     taken
 }
@@ -168,7 +217,7 @@ mod tests {
     use super::*;
     use crate::protocol::CloseReason;
     use crate::websocket::tests::{deflated, feed, masked_frame, noise, seeded};
-    use crate::websocket::{Event, Inflater, Message, WebSocket};
+    use crate::websocket::{Inflater, WebSocket};
 
     fn frame(first: u8, payload: &[u8]) -> Vec<u8> {
         masked_frame(first, [1, 2, 3, 4], payload)
@@ -178,10 +227,10 @@ mod tests {
         feed(&mut WebSocket::new(true), bytes).0.unwrap_err().reason
     }
 
-    /// The filter is all that compression adds to an idle client.
+    /// Each idle client pays for it.
     #[test]
     fn filter_is_small() {
-        assert!(size_of::<Filter>() <= 64, "{}", size_of::<Filter>());
+        assert!(size_of::<Filter>() <= 72, "{}", size_of::<Filter>());
     }
 
     #[test]
@@ -216,6 +265,17 @@ mod tests {
         let full = frame(0x41, &vec![0; MESSAGE_BYTES_MAX]);
         let fragments = [&full[..], &frame(0x80, b"x")[..6]].concat();
         assert_eq!(refusal(&fragments), CloseReason::TooLarge);
+    }
+
+    #[test]
+    fn a_close_frees_an_incomplete_message_and_its_answer_is_still_found() {
+        let (mut socket, large) = (WebSocket::new(false), frame(0x81, &[b'x'; 60_000]));
+        assert_eq!(feed(&mut socket, &large[..50_000]).1, []);
+        assert!(socket.bytes() > 49_000);
+        socket.close(None, &mut Vec::new());
+        assert_eq!(socket.bytes(), 0);
+        let rest = [&large[50_000..], &large[..], &frame(0x88, b"")].concat();
+        assert_eq!(feed(&mut socket, &rest).1, [Event::Closed]);
     }
 
     #[test]
@@ -257,7 +317,7 @@ mod tests {
                 if rest.is_empty() {
                     break;
                 }
-                let (result, events, output) = feed(&mut socket, take(&mut rest, cut as u64));
+                let (result, events, output) = feed(&mut socket, take(&mut rest, cut as u32));
                 prop_assert_eq!(result, Ok(()));
                 answers.extend(output);
                 received.extend(events.into_iter().map(|event| match event {
@@ -268,7 +328,7 @@ mod tests {
             }
             prop_assert_eq!(received, expected);
             prop_assert_eq!(answers, pongs);
-            prop_assert!(socket.filter.unwrap().compressed.is_none(), "no memory stays");
+            prop_assert_eq!(socket.bytes(), 0, "no memory stays");
         }
     }
 }

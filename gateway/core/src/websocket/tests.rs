@@ -84,7 +84,7 @@ fn a_client_reads_the_ping_frame() {
         input,
         output: &mut output,
     });
-    assert_eq!(read.unwrap(), Received::Ping(Bytes::new()));
+    assert_eq!(read.unwrap(), tungstenite::Message::Ping(Bytes::new()));
 }
 
 #[test]

@@ -86,7 +86,7 @@ impl Ledger {
     }
 
     /// Whether a payer may have more bytes.
-    pub fn has_room(&self, payer: &Payer, more: usize) -> bool {
+    fn has_room(&self, payer: &Payer, more: usize) -> bool {
         let of_payer = self.by_payer.get(payer).copied().unwrap_or_default() + more;
         let is_small = of_payer <= self.bytes_max / SMALL_PAYER;
         self.bytes + more <= self.bytes_max.saturating_mul(1 + usize::from(is_small))

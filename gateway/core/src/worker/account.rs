@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use proto::time::Timestamp;
 
 use crate::websocket::{Compressed, Message};
-use crate::work::{Entry, KEPT_BYTES_MAX, Kind, Ledger, Payer, REQUESTS_MAX, WAIT_MAX, Work};
+use crate::work::{KEPT_BYTES_MAX, Kind, REQUESTS_MAX, WAIT_MAX, Work};
 
 /// With this many bytes of held input, the socket is not read: the subscriptions of a page, each with a
 /// large token.
@@ -36,9 +36,6 @@ pub(super) struct Account {
     pub(super) is_writing: bool,
     /// What the session keeps for the client.
     pub(super) kept_bytes: usize,
-    /// Whether the clients of its app keep as much as they may.
-    lacks_room: bool,
-    entry: Entry,
 }
 
 /// A message that waits.
@@ -61,7 +58,7 @@ impl HeldInput {
 }
 
 impl Account {
-    pub(super) fn new(payer: Payer) -> Self {
+    pub(super) fn new() -> Self {
         Self {
             held: VecDeque::new(),
             held_bytes: 0,
@@ -75,8 +72,6 @@ impl Account {
             reads: 0,
             is_writing: false,
             kept_bytes: 0,
-            lacks_room: false,
-            entry: Entry::new(payer),
         }
     }
 
@@ -156,14 +151,13 @@ impl Account {
             || !self.may_call_proxy() && self.patient_until().is_none_or(|until| now < until)
             || self.reads > 0
             || self.is_writing && owes
-            || self.lacks_room && self.requests > 0
             || self.delayed_until.is_some_and(|until| now < until)
     }
 
     /// Whether no more input should be read.
     pub(super) fn should_pause(&self) -> bool {
         let most = HELD_BYTES_MAX / (1 + usize::from(self.is_paused));
-        self.held_bytes >= most || self.lacks_room && self.has_held()
+        self.held_bytes >= most
     }
 
     /// Whether a command has had no effect yet, and would be lost with the connection.
@@ -185,17 +179,8 @@ impl Account {
             && self.kept_bytes == 0
     }
 
-    /// Updates its bytes in the ledger of the worker.
-    pub(super) fn recount(&mut self, ledger: &mut Ledger) {
-        let bytes = self.held_bytes + self.request_bytes + self.kept_bytes;
-        if bytes != self.entry.bytes() {
-            ledger.set(&mut self.entry, bytes);
-            self.lacks_room = !ledger.has_room(self.entry.payer(), 0);
-        }
-    }
-
-    /// The connection has ended.
-    pub(super) fn close(mut self, ledger: &mut Ledger) {
-        ledger.finish(&mut self.entry, 0);
+    /// The memory of its input, its questions, and what its session has reserved.
+    pub(super) fn bytes(&self) -> usize {
+        self.held_bytes + self.request_bytes + self.kept_bytes
     }
 }

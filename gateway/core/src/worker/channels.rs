@@ -1,6 +1,6 @@
 //! Subscriptions: which client receives which channel, and which channels the edge must follow.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 
@@ -18,13 +18,15 @@ use super::clients::{Clients, Task};
 use super::counting::{Counting, is_counted};
 use super::misses::CacheMisses;
 use super::{Count, Effect, Rewinder};
+use crate::access::Basis;
 use crate::broadcast::{Broadcast, View};
 use crate::edge;
 use crate::fanout::{Fanout, Slice};
 use crate::hub::{Hub, Role, SubscribeOptions, Subscribed, Unfollowed};
+use crate::memory::EDGE_CHANNEL_BYTES;
 use crate::protocol::{Acknowledgement, Notice, Recover, Subscription};
 use crate::retained::Retained;
-use crate::step::FollowId;
+use crate::step::{Delay, FollowId};
 use crate::workers::{ConnectionIndex, WorkerId};
 
 #[derive(Debug)]
@@ -35,6 +37,8 @@ pub(super) struct Channels {
     pub(super) book: Arc<RuleBook>,
     /// What the edge does not know yet. Bounded by the channels.
     follows: BTreeMap<ChannelKey, PendingFollow>,
+    /// The refused channels for which a signed client waits, until the edge knows that.
+    signed: BTreeSet<ChannelKey>,
     pub(super) beginnings: Beginnings,
     misses: CacheMisses,
 }
@@ -59,6 +63,7 @@ impl Channels {
             counting: Counting::default(),
             book,
             follows: BTreeMap::new(),
+            signed: BTreeSet::new(),
             beginnings: Beginnings::default(),
             misses: CacheMisses::default(),
         }
@@ -116,6 +121,10 @@ impl Channels {
             recover,
             request,
         } = subscription;
+        clients.connection(index)?;
+        if authorization.rights().basis != Basis::Settings && !authorization.key().is_internal() {
+            clients.observer.set_signed(index);
+        }
         let client = clients.get_mut(index)?;
         let open = client.open()?;
         let (key, channel) = (authorization.key().clone(), authorization.channel());
@@ -304,6 +313,25 @@ impl Channels {
         self.unfollow(unfollowed);
     }
 
+    /// The owner of a channel has answered, but its subscribers go on waiting.
+    pub(super) fn delayed<S: io::Write>(
+        &mut self,
+        clients: &mut Clients<S>,
+        key: &ChannelKey,
+        cause: Delay,
+    ) {
+        let channel = self.hub.index(key).into_iter();
+        let mut subscribers = channel.flat_map(|channel| self.hub.connections_in(channel));
+        match cause {
+            // Clients that reconnected would only queue up again.
+            Delay::Allowance => subscribers.for_each(|index| clients.renew_patience(index)),
+            Delay::Memory if subscribers.any(|index| clients.is_signed(index)) => {
+                self.signed.insert(key.clone());
+            }
+            Delay::Memory => {}
+        }
+    }
+
     /// Lets a subscription without a cursor begin. `shown` is the position, if its client wants it.
     fn begin<S: io::Write>(
         &mut self,
@@ -335,13 +363,7 @@ impl Channels {
         missed: Option<Result<&[Arc<Broadcast>], Gap>>,
     ) -> usize {
         self.observe_start(clients, index, key, position);
-        let now = clients.now;
-        if let Some(since) = clients
-            .open_mut(index)
-            .and_then(|open| open.pending_since.as_mut())
-        {
-            *since = now;
-        }
+        clients.renew_patience(index);
         let channel = &key.channel;
         let Beginning { request, past } = self.beginnings.take(index, channel);
         let acknowledgement = Acknowledgement {
@@ -438,8 +460,13 @@ impl Channels {
         self.follows.entry(key).or_insert(PendingFollow::Resume);
     }
 
+    /// The memory of the subscriptions, and what the edge will need for those that it does not know yet.
+    pub(super) fn memory(&self) -> usize {
+        self.hub.memory() + self.follows.len() * EDGE_CHANNEL_BYTES
+    }
+
     pub(super) fn has_news(&self) -> bool {
-        !self.follows.is_empty()
+        !self.follows.is_empty() || !self.signed.is_empty()
     }
 
     pub(super) fn next_for_edge(&mut self, worker: WorkerId) -> Option<edge::Input> {
@@ -470,7 +497,7 @@ impl Channels {
                 (PendingFollow::Resume, None) => continue,
             });
         }
-        None
+        self.signed.pop_first().map(|key| edge::Input::Sign { key })
     }
 
     fn unfollow(&mut self, unfollowed: Option<Unfollowed>) {

@@ -27,19 +27,20 @@ use crate::hub::Hub;
 use crate::output::Output;
 use crate::protocol::{Action, Encoded, Encoding, Farewell, Profile, Subscription, Transport};
 use crate::websocket::{Deflater, Inflater};
-use crate::work::{Ledger, OUTBOX_SHARE, Resource};
 use crate::workers::{ConnectionIndex, WORKERS_MAX, WorkerId};
 
 mod accounting;
 mod apps;
 mod closing;
 mod identifying;
+mod memory;
 mod observing;
 mod sessions;
 mod turns;
 
 pub(super) use closing::CLIENT_CLOSED;
 use identifying::Users;
+use memory::Sizes;
 pub(super) use observing::Ending;
 use observing::Observer;
 pub use observing::Remote;
@@ -60,8 +61,7 @@ pub(super) struct Clients<S> {
     pub(super) observer: Observer,
     pub(super) inflater: Inflater,
     deflater: Deflater,
-    /// What the clients make this worker keep.
-    kept: Ledger,
+    sizes: Sizes,
     /// By [`ConnectionIndex`].
     table: Slab<Client<S>>,
     /// The id of the latest connection. Numbers are unique among the workers of the gateway.
@@ -127,7 +127,7 @@ impl<S: io::Write> Clients<S> {
             observer: Observer::default(),
             inflater: Inflater::default(),
             deflater: Deflater::default(),
-            kept: Ledger::new(Resource::Kept, config.budget_bytes / OUTBOX_SHARE),
+            sizes: Sizes::default(),
             table: Slab::new(),
             last_id: ConnectionId {
                 gateway: ConnectionId::gateway_half(&config.gateway),
@@ -322,6 +322,17 @@ impl<S: io::Write> Clients<S> {
         }
     }
 
+    /// The subscriptions of this client make progress, so the time for them begins again.
+    pub(super) fn renew_patience(&mut self, index: ConnectionIndex) {
+        let now = self.now;
+        if let Some(since) = self
+            .open_mut(index)
+            .and_then(|it| it.pending_since.as_mut())
+        {
+            *since = now;
+        }
+    }
+
     pub(super) fn queue(&mut self, index: ConnectionIndex, task: Task) {
         self.tasks.push_back((index, task));
     }
@@ -377,6 +388,7 @@ impl<S: io::Write> Clients<S> {
         if is_sparse {
             self.table.shrink_to_fit();
             self.observer.shrink_to(self.table.capacity());
+            self.sizes.shrink_to(self.table.capacity());
         }
         is_sparse
     }

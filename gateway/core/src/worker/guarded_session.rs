@@ -99,6 +99,10 @@ impl GuardedSession {
         self.ask(|session| session.is_keepalive(frame)) == Some(true)
     }
 
+    pub(super) fn bytes(&self) -> usize {
+        self.ask(|session| session.bytes()).unwrap_or(0)
+    }
+
     pub(super) fn is_waiting(&self) -> bool {
         self.ask(|session| session.is_waiting()) == Some(true)
     }

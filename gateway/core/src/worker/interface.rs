@@ -16,7 +16,7 @@ use proto::shard::{Fence, ShardId};
 use proto::time::{Timestamp, UnixTime};
 
 use super::{GuardedSession, MoveOrder};
-use crate::broadcast::{Broadcast, Content, Keeps};
+use crate::broadcast::{Broadcast, Content, Keeps, PLACE_BYTES};
 use crate::connection;
 use crate::history::Rewound;
 use crate::limits::Limiter;
@@ -282,6 +282,16 @@ impl Counts {
 }
 
 impl Input {
+    /// The [places](Broadcast::places) that it takes in a queue.
+    pub fn places(&self) -> usize {
+        let missed = match self {
+            Self::Broadcast(broadcast) => return broadcast.places(),
+            Self::Step(_, step) => step.missed(),
+            _ => &[],
+        };
+        1 + missed.iter().map(|it| it.bytes()).sum::<usize>() / PLACE_BYTES
+    }
+
     /// The input for one step. `origin` returns the channel's shard, and the fence under
     /// which its publications arrive.
     pub fn from_step(

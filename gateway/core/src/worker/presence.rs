@@ -254,6 +254,7 @@ impl Welcome {
         key: &ChannelKey,
     ) {
         let Channels { hub, fanout, .. } = &mut *delivery.channels;
+        hub.set_roster_bytes(key, self.users.bytes());
         let sweeps = |channel| fanout.is_busy(channel);
         let Some(NewMember {
             channel,

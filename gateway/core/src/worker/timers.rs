@@ -54,6 +54,7 @@ impl Timers {
             {
                 client.due_at = Second::NEVER;
                 check(clients, hub, index);
+                clients.recount(index);
                 self.schedule(clients, index);
             }
         }

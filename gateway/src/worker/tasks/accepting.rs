@@ -6,8 +6,8 @@ use std::sync::Arc;
 use proto::time::Timestamp;
 use tokio::net::TcpStream;
 
-use super::Worker;
 use super::sockets::read;
+use super::{Worker, count_socket};
 use crate::core::hub::ConnectionIndex;
 use crate::core::worker::Opening;
 use crate::worker::Takeover;
@@ -62,7 +62,7 @@ impl Worker {
                 writer: None,
                 lookup: None,
                 permit: client.permit,
-                _pending: pending,
+                pending,
             },
             head,
             client: client.opening,
@@ -74,6 +74,7 @@ impl Worker {
             let (now, apps) = (Timestamp::now(), self.config.apps.borrow());
             let client = state.core.open_from(now, opening, &client.remote, effects);
             state.core.check_app(now, client, &apps, effects);
+            count_socket(&mut state.core, client);
             client
         });
         let handshake = since.elapsed().as_secs_f64();

@@ -1,14 +1,17 @@
-//! Questions of operators to a worker. They run as tasks on its thread, so no other thread waits for
+//! Questions of operators and of the budget to a worker. They run as tasks on its thread, so no other thread waits for
 //! a busy worker, and they do not queue behind its publications.
 
 use std::ops::Range;
 use std::sync::{Arc, Weak};
 
 use proto::console::{Connection, Subject};
+use proto::id::ConnectionId;
 use proto::time::{Timestamp, UnixTime};
 
 use super::Worker;
+use crate::core::memory::Holder;
 use crate::core::worker::{Selection, Subscribers};
+use crate::core::workers::ConnectionIndex;
 
 /// Does not keep the worker alive.
 #[derive(Debug, Clone)]
@@ -61,6 +64,32 @@ impl Access {
             closed
         })
         .await
+    }
+
+    /// The result of [`largest`](crate::core::worker::Worker::largest).
+    pub(crate) async fn largest(
+        &self,
+        excess: usize,
+    ) -> Vec<Holder<(ConnectionIndex, ConnectionId)>> {
+        let largest = self.run(move |worker| worker.state().core.largest(excess));
+        largest.await.unwrap_or_default()
+    }
+
+    pub(crate) async fn close_for_memory(
+        &self,
+        chosen: Vec<Holder<(ConnectionIndex, ConnectionId)>>,
+    ) {
+        self.run(move |worker| {
+            worker.call(|state| {
+                let now = Timestamp::now();
+                for holder in chosen {
+                    state.core.close_for_memory(now, holder, &mut state.effects);
+                }
+            });
+            worker.send_to_mesh();
+            worker.flush();
+        })
+        .await;
     }
 
     pub(crate) async fn update_traces(&self) {

@@ -8,12 +8,16 @@ use proto::time::Timestamp;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 
-use super::{Worker, lock};
+use super::{Worker, count_socket, lock};
 use crate::core::hub::ConnectionIndex;
 use crate::worker::TICK;
 
 pub(super) async fn read(worker: Arc<Worker>, client: ConnectionIndex, stream: Arc<TcpStream>) {
-    while stream.readable().await.is_ok() && worker.guarded(client, || worker.on_readable(client)) {
+    while stream.readable().await.is_ok() {
+        worker.budget.room().await;
+        if !worker.guarded(client, || worker.on_readable(client)) {
+            return;
+        }
         // A client that never stops sending takes turns with all others.
         tokio::task::yield_now().await;
     }
@@ -56,10 +60,12 @@ impl Worker {
         let read = {
             let core = &mut self.state().core;
             let is_paused = core.is_paused(client);
-            match core.socket(client) {
+            let read = match core.socket(client) {
                 Some(socket) if !is_paused => socket.read(&mut buffer),
                 _ => return false,
-            }
+            };
+            count_socket(core, client);
+            read
         };
         let alive = match read {
             Ok(count @ 1..) => self.receive(client, &buffer[..count]),
@@ -111,6 +117,7 @@ impl Worker {
                 // This task ends by itself.
                 socket.writer = None;
             }
+            count_socket(&mut state.core, client);
             is_full
         });
         if !is_full {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use proto::id::AppId;
 use proto::shard::ShardId;
 
-use super::{Account, Kind, Usage};
+use super::{Account, Kind, Refused, Usage};
 
 /// One eviction begins no further shard after this many channels, so that requests wait little.
 const VISITS_MAX: usize = 10_000;
@@ -13,7 +13,8 @@ const VISITS_MAX: usize = 10_000;
 /// The bytes that a task has to evict, and those that it has evicted.
 #[derive(Debug, Default)]
 pub struct Eviction {
-    histories: BTreeMap<AppId, Excess>,
+    /// For [`Kind::History`], and for the default history in [`Kind::Durable`].
+    histories: BTreeMap<Kind, BTreeMap<AppId, Excess>>,
     tombstones: usize,
     /// The number of channels that were visited.
     pub(crate) visits: usize,
@@ -29,40 +30,48 @@ struct Excess {
 }
 
 impl Eviction {
-    /// The part of one task, whose usage is `own`, in cutting each app of the node to `level`.
-    pub(super) fn down_to(level: usize, own: &Usage, node: &Usage) -> Self {
-        let mut eviction = Self::default();
+    /// Adds the part of one task, whose usage is `own`, in cutting the evictable bytes of each app to `level`.
+    pub(super) fn cut_volatile(&mut self, level: usize, own: &Usage, node: &Usage) {
         for (app, account) in own.accounts() {
-            let (here, all) = (account.evictable(), node.of(app).evictable());
-            assert!(
-                here <= all,
-                "a task has more bytes of {app:?} than its node"
-            );
-            if here == 0 || all <= level {
-                continue;
-            }
-            let bytes = here - (here as u128 * level as u128 / all as u128) as usize;
+            let bytes = excess(account.evictable(), node.of(app).evictable(), level);
             match app {
-                Some(app) => {
-                    let mean = here / account.histories.max(1);
-                    eviction
-                        .histories
-                        .insert(app.clone(), Excess { bytes, mean });
-                }
-                None => eviction.tombstones = bytes,
+                Some(app) => self.cut_history(app, Kind::History, account, bytes),
+                None => self.tombstones = bytes,
             }
         }
-        eviction
+    }
+
+    /// The same for the default history of these apps.
+    pub(super) fn cut_default(&mut self, apps: &Refused, level: usize, own: &Usage, node: &Usage) {
+        for (app, account) in own.accounts() {
+            let bytes = excess(account.default_history, node.of(app).default_history, level);
+            if let Some(app) = app.filter(|app| apps.contains(app)) {
+                self.cut_history(app, Kind::Durable, account, bytes);
+            }
+        }
+    }
+
+    fn cut_history(&mut self, app: &AppId, kind: Kind, own: &Account, bytes: usize) {
+        if bytes > 0 {
+            let (all, channels) = own.histories_of(kind);
+            let mean = all / channels.max(1);
+            let of_kind = self.histories.entry(kind).or_default();
+            of_kind.insert(app.clone(), Excess { bytes, mean });
+        }
     }
 
     /// Whether nothing is left to evict.
     pub fn is_done(&self) -> bool {
-        self.histories.is_empty() && self.tombstones == 0
+        self.histories.values().all(BTreeMap::is_empty) && self.tombstones == 0
     }
 
-    /// The smallest history of this app that loses publications. `None`: the app loses none.
-    pub(crate) fn threshold(&self, app: &AppId) -> Option<usize> {
-        self.histories.get(app).map(|excess| excess.mean.max(1))
+    /// The kind and the bytes of an account's history, if the app has to lose history of that kind.
+    /// Also the size from which a channel of the app loses publications.
+    pub(crate) fn wanted(&self, app: &AppId, account: &Account) -> Option<(Kind, usize, usize)> {
+        self.histories.iter().find_map(|(kind, apps)| {
+            let ((bytes, _), excess) = (account.histories_of(*kind), apps.get(app)?);
+            (bytes > 0).then_some((*kind, bytes, excess.mean))
+        })
     }
 
     pub(crate) fn wants_tombstones(&self) -> bool {
@@ -84,12 +93,23 @@ impl Eviction {
                 .saturating_sub(account.get(Kind::Tombstones));
             return;
         };
-        if let Some(excess) = self.histories.get_mut(app) {
-            excess.bytes = excess.bytes.saturating_sub(account.get(Kind::History));
-            if excess.bytes == 0 {
-                self.histories.remove(app);
+        for (kind, apps) in &mut self.histories {
+            if let Some(excess) = apps.get_mut(app) {
+                excess.bytes = excess.bytes.saturating_sub(account.get(*kind));
+                if excess.bytes == 0 {
+                    apps.remove(app);
+                }
             }
         }
+    }
+}
+
+/// What a task with `here` of the node's `all` bytes evicts, so that the node keeps `level`.
+fn excess(here: usize, all: usize, level: usize) -> usize {
+    assert!(here <= all, "a task has more bytes than its node");
+    match all > level {
+        true => here - (here as u128 * level as u128 / all as u128) as usize,
+        false => 0,
     }
 }
 

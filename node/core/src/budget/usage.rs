@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use proto::format::Format;
 use proto::id::AppId;
 
 /// What memory is used for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     /// Publications that no gateway can need for a repair, in channels that are not durable.
     History,
@@ -13,7 +14,7 @@ pub enum Kind {
     Tombstones,
     /// Publications in the repair log, except those that no gateway follows.
     Repair,
-    /// Publications that have left the repair log, in durable channels.
+    /// Publications of durable channels, unless they count as [`Self::Repair`].
     Durable,
     /// Idempotency keys, and the standings of users.
     Keys,
@@ -41,7 +42,7 @@ impl Kind {
         Self::Commands,
     ];
 
-    /// Whether a node may drop it.
+    /// Whether a node drops it to stay within its budget.
     pub const fn is_evictable(self) -> bool {
         matches!(self, Self::History | Self::Tombstones)
     }
@@ -68,6 +69,12 @@ pub struct Account {
     bytes: [usize; Kind::ALL.len()],
     /// The number of channels with bytes of [`Kind::History`].
     pub(crate) histories: usize,
+    /// The part of [`Kind::Durable`] that is default history.
+    pub(crate) default_history: usize,
+    /// The number of channels with such bytes.
+    pub(crate) default_histories: usize,
+    /// The part of [`Kind::Keys`] that is idempotency keys.
+    pub(crate) idempotency: usize,
 }
 
 impl Account {
@@ -98,9 +105,22 @@ impl Account {
         self.get(Kind::History) + self.get(Kind::Tombstones)
     }
 
-    /// The bytes that the node has to keep.
+    /// The bytes for which the node may refuse requests.
     pub fn pinned(&self) -> usize {
         self.total() - self.evictable()
+    }
+
+    /// The pinned bytes that do not give way to live delivery.
+    pub fn firm(&self) -> usize {
+        self.pinned() - self.default_history - self.idempotency
+    }
+
+    /// The bytes of history that an eviction of this kind may take, and the number of their channels.
+    pub(crate) fn histories_of(&self, kind: Kind) -> (usize, usize) {
+        match kind {
+            Kind::Durable => (self.default_history, self.default_histories),
+            _ => (self.get(kind), self.histories),
+        }
     }
 
     fn change(&mut self, before: &Self, after: &Self) {
@@ -108,6 +128,11 @@ impl Account {
             *bytes = *bytes + after.bytes[at] - before.bytes[at];
         }
         self.histories = self.histories + after.histories - before.histories;
+        self.default_history =
+            self.default_history + after.default_history - before.default_history;
+        self.default_histories =
+            self.default_histories + after.default_histories - before.default_histories;
+        self.idempotency = self.idempotency + after.idempotency - before.idempotency;
     }
 }
 
@@ -163,6 +188,18 @@ impl Usage {
         for (app, account) in other.accounts() {
             self.add(app, account);
         }
+    }
+
+    /// Before format 4, a log cannot record an eviction, so all durable history is firm.
+    #[must_use]
+    pub(crate) fn in_format(mut self, format: Format) -> Self {
+        if format < Format::Four {
+            let first = self.first.iter_mut().map(|(_, account)| account);
+            for account in first.chain(self.others.values_mut()) {
+                (account.default_history, account.default_histories) = (0, 0);
+            }
+        }
+        self
     }
 
     /// The account of an app.

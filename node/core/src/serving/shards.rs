@@ -43,7 +43,7 @@ use proto::time::Timestamp;
 use super::handoff::{self, Handoffs};
 use super::pairs;
 use super::replicas::Succession;
-use crate::budget::{Refusals, Refused, Round};
+use crate::budget::{PartlyRefused, Refusals, Refused, Round};
 use crate::cluster::agreed::Agreed;
 use crate::cluster::gateways::LiveGateways;
 use crate::disk::Receipt;
@@ -117,8 +117,8 @@ pub enum Input {
     DiskFull(bool),
     /// The apps for which this node has no more memory.
     Refuse(Refused),
-    /// The apps for whose clients it has no more, and those whose commands have used up their allowance.
-    RefuseClients(Refused, Refused),
+    /// The apps of which it refuses some requests.
+    RefusePartly(PartlyRefused),
     /// The size of messages that the bus takes.
     PayloadLimit(PayloadLimit),
     /// Where webhooks go.
@@ -324,11 +324,10 @@ impl Shards {
             }
             Input::Feed(fed) => effects.push(Effect::Worker(ToWorker::Dropped(fed))),
             Input::Refuse(refused) => self.refuse(now, None, refused, effects),
-            Input::RefuseClients(of_clients, of_commands) => self.set_refusals(
+            Input::RefusePartly(partly) => self.set_refusals(
                 now,
                 Refusals {
-                    of_clients,
-                    of_commands,
+                    partly,
                     ..Refusals::clone(&self.refusals)
                 },
                 effects,

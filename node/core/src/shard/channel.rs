@@ -37,8 +37,10 @@ pub struct Channel {
     pub has_timer: bool,
     /// Whether only the owner has the channel, because it is not replicated.
     pub is_unreplicated: bool,
-    /// Whether the history is on disk, and therefore never evicted.
+    /// Whether the history is on disk.
     pub is_durable: bool,
+    /// Whether its namespace asks for the disk, so that the history is never evicted.
+    pub is_never_evicted: bool,
     /// Whether new subscribers receive its last event.
     pub is_cache: bool,
     /// Whether its publications come from an external source.
@@ -77,6 +79,7 @@ impl Channel {
             has_timer: false,
             is_unreplicated: false,
             is_durable: false,
+            is_never_evicted: false,
             is_cache: false,
             is_fed: false,
             is_unfollowed: false,
@@ -343,11 +346,15 @@ impl Channel {
                 CHANNEL_BYTES + names + INTEREST_BYTES * self.interest.rows(),
             );
         account.histories = usize::from(account.get(Kind::History) > 0);
+        if !self.is_never_evicted {
+            account.default_history = account.get(Kind::Durable);
+            account.default_histories = usize::from(account.default_history > 0);
+        }
         account
     }
 
     fn needs_repair(&self) -> bool {
-        self.is_durable || !self.is_unfollowed
+        self.is_never_evicted || !self.is_unfollowed
     }
 
     /// Whether the publication with this offset is in the repair log.
@@ -361,6 +368,20 @@ impl Channel {
         let held = self.history.held();
         self.history.evict_half(self.needs_repair());
         self.history.held() < held
+    }
+
+    /// The offset of the first publication that it keeps for anybody.
+    pub(super) fn first_kept(&self) -> Offset {
+        self.history.first(self.head, Audience::Gateway)
+    }
+
+    /// Repeats an eviction that has kept the publications from this offset on.
+    pub(super) fn evict_before(&mut self, first: Offset) {
+        let count = first
+            .min(self.head.next())
+            .0
+            .saturating_sub(self.first_kept().0);
+        self.history.evict(count as usize);
     }
 
     /// Drops what is too old. Returns when to check again. `None`: nothing can expire.

@@ -340,6 +340,7 @@ impl Channels {
         let rules = self.namespaces.rules(key);
         self.has_foreign |= channel.is_unreplicated != (rules.standby == Standby::None);
         channel.is_durable = rules.is_durable;
+        channel.is_never_evicted = rules.is_durable && rules.asks_for_disk;
         channel.set_kind(rules.access);
         channel.is_cache = rules.is_cache;
         channel.is_fed = matches!(rules.source, Source::Feed { .. });

@@ -349,7 +349,11 @@ impl History {
     /// the repair log.
     pub fn evict_half(&mut self, keeps_held: bool) {
         let kept = if keeps_held { self.held as usize } else { 0 };
-        let evicted = (self.ring.len() - kept).div_ceil(2);
+        self.evict((self.ring.len() - kept).div_ceil(2));
+    }
+
+    /// Drops this many of the oldest publications, also from the repair log.
+    pub fn evict(&mut self, evicted: usize) {
         let left = self.ring.len() - evicted;
         while self.held as usize > left {
             self.release_oldest();

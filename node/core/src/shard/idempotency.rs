@@ -50,13 +50,18 @@ struct KeyEntry {
 }
 
 impl KeyEntry {
+    fn account() -> Account {
+        let mut account = Account::of(Kind::Keys, ENTRY_BYTES);
+        account.idempotency = ENTRY_BYTES;
+        account
+    }
+
     fn count(&self, usage: &mut Usage) {
-        usage.add(self.app.as_ref(), &Account::of(Kind::Keys, ENTRY_BYTES));
+        usage.add(self.app.as_ref(), &Self::account());
     }
 
     fn uncount(&self, usage: &mut Usage) {
-        let before = Account::of(Kind::Keys, ENTRY_BYTES);
-        usage.change(self.app.as_ref(), &before, &Account::default());
+        usage.change(self.app.as_ref(), &Self::account(), &Account::default());
     }
 }
 

@@ -1,8 +1,11 @@
 //! The memory of a shard: the sum of its channels, its idempotency keys and its standings.
 
+use std::sync::Arc;
+
 use proto::time::Timestamp;
 
 use super::Shard;
+use super::record::Record;
 use crate::budget::{Account, Eviction, Kind, Usage};
 
 impl Shard {
@@ -35,9 +38,9 @@ impl Shard {
         );
     }
 
-    /// Evicts at a standby, which removes no channel.
-    pub(crate) fn evict(&mut self, eviction: &mut Eviction) {
-        self.channels.evict_halves(eviction);
+    /// Evicts at a standby, which removes no channel. Returns the record for its log.
+    pub(crate) fn evict(&mut self, eviction: &mut Eviction) -> Option<Arc<Record>> {
+        self.channels.evict_halves(eviction).take_record()
     }
 
     /// Evicts at the owner.

@@ -13,7 +13,7 @@ use proto::time::{Timestamp, UnixTime};
 
 use super::Shard;
 use super::appending::{Appended, Appender};
-use super::capacity::Capacity;
+use super::capacity::{Capacity, Creator};
 use super::change::{ChangeKind, ChannelChange};
 use super::effect::{Count, Decision};
 use super::idempotency::{Admission, FirstResult, Keys};
@@ -87,9 +87,16 @@ impl<'a> Publishing<'a> {
         if key.channel.is_of_hashed_session() {
             self.capacity.check_commands(&key, decisions)?;
         } else if !(key.channel.user().is_some() && content.is_ending_order()) {
-            let is_command = is_session_channel(key.channel.as_str());
+            let user = content.publisher().and_then(|it| it.user.as_deref());
+            let creator = match is_of_client || is_session_channel(key.channel.as_str()) {
+                true => Creator::client(user.is_some_and(|user| !user.is_empty())),
+                false => Creator::Backend,
+            };
             self.capacity
-                .check_memory(&key, is_of_client || is_command, replication, decisions)?;
+                .check_memory(&key, creator, replication, decisions)?;
+            if idempotency.is_some() {
+                self.capacity.check_key(&key, decisions)?;
+            }
         }
         let appended = self.append(key, Body::Message(content), accepted_at)?;
         if is_of_client {

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use proto::channel::ChannelKey;
 use proto::id::{ConnectionId, GatewayRef, NodeRef};
 use proto::message::{CachedEvent, Digest, Idempotency, PublishResult, Published};
-use proto::position::{Epoch, Position};
+use proto::position::{Epoch, Offset, Position};
 use proto::presence::User;
 use proto::publication::Publication;
 use proto::shard::{Fence, ShardId};
@@ -172,6 +172,8 @@ pub enum Record {
     Branches(Vec<(Epoch, Vec<Position>)>),
     /// Format 4: the standby reports this number when its log has all earlier standings.
     Sync(u64),
+    /// Format 4, only in a log: its node has evicted the publications before these offsets.
+    Shortened(Vec<(ChannelKey, Offset)>),
 }
 
 /// The next items of a list that is too long for one record.
@@ -388,6 +390,7 @@ impl Record {
                 Self::Hook(record) => record.bytes(),
                 Self::Keys(keys) => keys.len() * 64,
                 Self::Standings(users) => users.len() * STANDING_BYTES,
+                Self::Shortened(firsts) => firsts.len() * FIXED,
                 Self::Closed(epochs) => epochs.len() * 9,
                 Self::Branches(all) => all.iter().map(|(_, points)| 10 + 18 * points.len()).sum(),
                 Self::Tombstones(stones) => stones.len() * 32,

@@ -51,6 +51,7 @@ impl Shard {
             Record::Presence(piece) => channels.restore(now, piece.channel, Some(&piece.roster)),
             Record::Cached { key, cached } => channels.restore_cached(now, &key, cached),
             Record::Skipped { key, offsets } => channels.restore_skipped(&key, offsets),
+            Record::Shortened(firsts) => channels.replay_eviction(firsts),
             Record::Whole => attribute_keys(&mut self.keys, channels),
             Record::Create {
                 key,

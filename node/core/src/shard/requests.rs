@@ -3,8 +3,8 @@
 
 use proto::id::GatewayRef;
 use proto::message::{
-    Command, CommandKind, Join, Joined, Leave, Published, Query, QueryKind, Refusal, Reply,
-    Request, SequenceNumber, Since,
+    Command, CommandKind, Join, Joined, Leave, MissedPublications, Published, Query, QueryAnswer,
+    QueryKind, Refusal, Reply, Request, SequenceNumber, Since,
 };
 use proto::namespace::Standby;
 use proto::publication::Body;
@@ -13,6 +13,7 @@ use proto::time::Timestamp;
 
 use super::Shard;
 use super::appending::Appender;
+use super::capacity::Creator;
 use super::change::ChangeKind;
 use super::effect::Decision;
 use super::following::Following;
@@ -128,7 +129,8 @@ impl Shard {
                     id: query.id,
                     result: self
                         .admit_query(now, &query, decisions)
-                        .and_then(|()| Queries::new(self, now).answer(&query.what)),
+                        .and_then(|()| Queries::new(self, now).answer(&query.what))
+                        .and_then(|it| within(query.bytes_max, it, QueryAnswer::content_bytes)),
                 },
                 Request::Join(join) => {
                     let Some(result) = self.join(now, from, &join, decisions).transpose() else {
@@ -221,8 +223,12 @@ impl Shard {
         if let QueryKind::Read(read) = &query.what
             && self.channels.get(&read.key).is_none()
         {
-            self.capacity
-                .check_memory(&read.key, true, &self.replication, decisions)?;
+            self.capacity.check_memory(
+                &read.key,
+                Creator::Anonymous,
+                &self.replication,
+                decisions,
+            )?;
             self.channels
                 .open(&read.key, &self.tenure, &mut self.replication)?;
             self.channels.schedule(now, &read.key);
@@ -240,7 +246,9 @@ impl Shard {
         // A gateway also leaves the channels that were refused, and they must not be created now. If an
         // older join arrives later after all, the digest of the interest finds it.
         if self.channels.get(&leave.key).is_none()
-            && self.capacity.is_full(&leave.key, true, &self.replication)
+            && self
+                .capacity
+                .is_full(&leave.key, Creator::Anonymous, &self.replication)
         {
             return self.tenure.check_fence(leave.fence);
         }
@@ -263,8 +271,12 @@ impl Shard {
         // A gateway that has delivered something has clients that are subscribed already.
         if !matches!(join.since, Since::Delivered(_)) {
             if self.channels.get(key).is_none() {
-                self.capacity
-                    .check_memory(key, true, &self.replication, decisions)?;
+                self.capacity.check_memory(
+                    key,
+                    Creator::client(join.is_signed),
+                    &self.replication,
+                    decisions,
+                )?;
             }
             Appender::new(self, now, decisions).branch_before_join(key, from)?;
         }
@@ -276,6 +288,24 @@ impl Shard {
         if join.is_counted {
             self.send_counts(now, &mut Quota(COUNTS_MAX), decisions);
         }
-        Ok(Queries::new(self, now).joined(key, join.since))
+        let Some(mut joined) = Queries::new(self, now).joined(key, join.since) else {
+            return Ok(None);
+        };
+        // A gateway that continues without a gap keeps its cached event, so a quiet channel has no content.
+        if let (Since::Delivered(_), MissedPublications::Publications(_), Some(_)) =
+            (join.since, &joined.missed, join.bytes_max)
+        {
+            joined.cached = None;
+        }
+        within(join.bytes_max, joined, Joined::content_bytes).map(Some)
+    }
+}
+
+/// An answer, unless it has more content than its request allows.
+fn within<T>(bytes_max: Option<u32>, answer: T, content: fn(&T) -> usize) -> Result<T, Refusal> {
+    let bytes = || u32::try_from(content(&answer)).unwrap_or(u32::MAX);
+    match bytes_max.map(|most| (bytes(), most)) {
+        Some((bytes, most)) if bytes > most => Err(Refusal::TooLarge { bytes }),
+        _ => Ok(answer),
     }
 }

@@ -101,6 +101,8 @@ fn join_since(channel: &str, version: u64, since: Since) -> Request {
         since,
         version,
         is_counted: false,
+        bytes_max: None,
+        is_signed: false,
     })
 }
 
@@ -964,6 +966,7 @@ fn occupied_channels_are_listed_by_name_in_pages() {
                 prefix: prefix.into(),
                 after: after.map(|after| after.parse().unwrap()),
             },
+            bytes_max: None,
         });
         match only_reply(ask(shard, 0, gateway(1), query)) {
             Reply::Queried {

@@ -90,6 +90,14 @@ kinds! {
     .alert("DunlinErrors")
     .grace_s(3);
 
+    /// Clients have filled the budget of a gateway lately.
+    BUDGET_EXCEEDED = Kind::new(
+        "gateway_memory_full",
+        Impact::Risk,
+        "A gateway has closed its largest connections, for lack of memory",
+        "If ordinary clients were closed, raise its memory limit or add gateways. `dunlin inspect largest` lists the connections with the most channels.",
+    );
+
     /// The limit allows fewer clients than `connections_max`.
     FEW_OPEN_FILES = Kind::new(
         "few_open_files",

@@ -128,6 +128,20 @@ kinds! {
         "A node refuses new channels, members and messages of clients, for lack of memory",
         "`dunlin inspect largest` lists the connections with the most channels. End them, or raise --memory-budget. Channels to which clients have published stay for history_age_s. Backends still publish.",
     );
+    /// Idempotency keys have used up what the budget has left for them.
+    MEMORY_FULL_FOR_KEYS = Kind::new(
+        "memory_full_for_keys",
+        Impact::Outage,
+        "A node refuses publishes with new idempotency keys, for lack of memory",
+        "Raise --memory-budget or add nodes. A broadcast has a key for each of its channels. Publishes without a key still work.",
+    );
+    /// History that is durable by default was evicted lately.
+    DURABLE_EVICTING = Kind::new(
+        "durable_history_evicting",
+        Impact::PossibleLoss,
+        "Durable history is shorter than configured",
+        "Raise --memory-budget or add nodes, or keep less history. Namespaces with ack = \"disk\" keep theirs, and refuse publishes instead.",
+    );
     /// History was evicted lately.
     MEMORY_EVICTING = Kind::new(
         "memory_evicting",

@@ -30,6 +30,12 @@ impl Roster {
         self.view.as_ref()
     }
 
+    /// The memory of both lists.
+    pub(crate) fn bytes(&self) -> usize {
+        let fetched = self.fetch.as_ref().map_or(0, |fetch| fetch.users.bytes());
+        fetched + self.view.as_ref().map_or(0, |view| view.bytes())
+    }
+
     /// Begins to fetch the first list, unless that has happened.
     pub(super) fn fetch_once(&mut self) {
         if self.view.is_none() {

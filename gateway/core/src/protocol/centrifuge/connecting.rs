@@ -15,7 +15,9 @@ use super::broadcasts::CHOSEN;
 use super::codes::{disconnect, error};
 use super::expiry::Expiry;
 use super::library::Library;
-use super::messages::{ConnectRequest, ConnectResult, Push, Reply, SubscribeRequest};
+use super::messages::{
+    ConnectRequest, ConnectResult, Push, Reply, SubscribeRequest, SubscriptionEntry,
+};
 use super::questions::{Answer, Ask, Found, Then};
 use super::requests::ProxyRequest;
 use super::session::{Centrifuge, Stage, Wait};
@@ -36,6 +38,8 @@ pub(super) struct Connecting {
     /// The positions of the client, and the channels that it wants.
     wishes: BTreeMap<String, SubscribeRequest>,
     pub(super) result: ConnectResult,
+    /// The bytes of the publications in the result.
+    pub(super) recovered_bytes: usize,
     /// The channels of its user and its session that are not acknowledged yet.
     unreached: Vec<ChannelName>,
     held: Vec<Bytes>,
@@ -49,6 +53,12 @@ impl Connecting {
             .iter()
             .map(|(name, request)| name.len() + request.bytes())
             .sum()
+    }
+
+    /// The memory of what waits for the reply.
+    pub(super) fn reply_bytes(&self) -> usize {
+        let entries = self.result.subs.len() * size_of::<SubscriptionEntry>();
+        entries + self.recovered_bytes + self.held_bytes + self.held.len() * size_of::<Bytes>()
     }
 }
 
@@ -67,6 +77,7 @@ impl Centrifuge {
             id,
             wishes: request.subs,
             result: ConnectResult::default(),
+            recovered_bytes: 0,
             unreached: Vec::new(),
             held: Vec::new(),
             held_bytes: 0,
@@ -302,6 +313,8 @@ impl Centrifuge {
             Stage::Connecting(connecting) if connecting.held_bytes < HELD_BYTES_MAX => {
                 connecting.held_bytes += frame.len();
                 connecting.held.push(frame);
+                // So that the worker counts it.
+                context.act(Action::Schedule);
             }
             Stage::Connecting(_) => self.disconnect(disconnect::SLOW.into(), context),
             Stage::New | Stage::Refused => {}

@@ -19,6 +19,8 @@ use crate::protocol::{Acknowledgement, Action, Context, Metric, Recover};
 
 /// Most bytes of missed publications in a reply. Some clients limit a message to 1 MiB.
 const REPLY_BYTES_MAX: usize = 512 * 1_024;
+/// The bytes of a publication in a reply, without its data.
+const PUBLICATION_BYTES: usize = 64;
 /// The bit of `flag` that asks for an error in place of `recovered: false`.
 const REJECT_UNRECOVERED: i64 = 2;
 
@@ -31,7 +33,6 @@ impl Centrifuge {
         context: &mut Context<'_>,
     ) -> usize {
         let (channel, form) = (acknowledgement.channel, self.form);
-        let is_connected = matches!(self.stage, session::Stage::Connected);
         let Some(subscription) = self.subscriptions.get_mut(channel) else {
             return 0;
         };
@@ -39,13 +40,16 @@ impl Centrifuge {
             return 0;
         };
         subscription.position = acknowledgement.position;
-        // A push has no room for publications.
-        let room = if is_connected && pending.id.is_none() {
-            0
-        } else {
-            // A crowd that recovers at once must not get a copy each.
-            REPLY_BYTES_MAX.min(context.answer_room)
+        let room = match (pending.id, &self.stage) {
+            (Some(_), _) => REPLY_BYTES_MAX,
+            (None, session::Stage::Connecting(connecting)) => {
+                REPLY_BYTES_MAX.saturating_sub(connecting.recovered_bytes)
+            }
+            // A push has no room for publications.
+            (None, _) => 0,
         };
+        // A crowd that recovers at once must not get a copy each.
+        let room = room.min(context.answer_room);
         let included = subscription.fill(&mut pending, acknowledgement, missed, room, form);
         let lacking = subscription.lacking(&mut pending, acknowledgement, &missed[..included]);
         let number = subscription.number;
@@ -106,6 +110,9 @@ impl Centrifuge {
                 context,
             ),
             (None, session::Stage::Connecting(connecting)) => {
+                let bytes = result.publication_bytes();
+                connecting.recovered_bytes += bytes;
+                context.take_answer_room(bytes);
                 let (key, value) = (channel.to_string(), result);
                 connecting
                     .result
@@ -226,6 +233,14 @@ impl Centrifuge {
     }
 }
 
+impl SubscribeResult {
+    /// The approximate size of its publications.
+    pub(super) fn publication_bytes(&self) -> usize {
+        let all = self.publications.iter();
+        all.map(|it| it.data.len() + PUBLICATION_BYTES).sum()
+    }
+}
+
 impl Subscription {
     fn wants(&self, broadcast: &Broadcast) -> bool {
         match (broadcast.body(), &self.filter) {
@@ -296,7 +311,8 @@ impl Subscription {
             if let Some(publication) =
                 broadcasts::publication(broadcast, form).filter(|_| self.wants(broadcast))
             {
-                let Some(left) = room.checked_sub(publication.data.len() + 64) else {
+                let Some(left) = room.checked_sub(publication.data.len() + PUBLICATION_BYTES)
+                else {
                     break;
                 };
                 room = left;

@@ -19,7 +19,7 @@ use super::library::Library;
 use super::messages::{Disconnect, Push, Reply};
 use super::questions::{Answer, Ask, Question, Then};
 use super::refusal::Rejection;
-use super::subscription::{Origin, Subscriptions};
+use super::subscription::{Origin, Subscription, Subscriptions};
 use super::{Form, Refusal};
 use crate::access::{Caller, Principal, Proof};
 use crate::broadcast::Broadcast;
@@ -223,6 +223,23 @@ impl Session for Centrifuge {
         let alone = decoded.filter(|(_, rest)| *rest == 0);
         self.pong_until.is_some()
             && alone.is_some_and(|(command, _)| matches!(Request::of(command), Some(Request::Pong)))
+    }
+
+    fn bytes(&self) -> usize {
+        let of_extras = self.extras.as_ref().map_or(0, |extras| {
+            let headers = extras.opening.headers.iter();
+            headers
+                .map(|(name, value)| name.len() + value.len())
+                .sum::<usize>()
+                + extras.meta.len()
+                + extras.grant.as_deref().map_or(0, Grant::bytes)
+        });
+        let of_reply = match &self.stage {
+            Stage::Connecting(connecting) => connecting.reply_bytes(),
+            _ => 0,
+        };
+        let of_subscriptions: usize = self.subscriptions.iter().map(Subscription::bytes).sum();
+        self.info.len() + of_extras + of_reply + of_subscriptions
     }
 
     fn is_waiting(&self) -> bool {

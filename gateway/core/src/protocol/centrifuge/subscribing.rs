@@ -30,7 +30,7 @@ use crate::history::Rewind;
 use crate::limits::Limiter;
 use crate::protocol::{self, Action, Context, Recover, RequestId};
 use crate::token::Purpose;
-use crate::work::Resource;
+use crate::work::NO_KEPT_BYTES;
 
 /// How long a subscription waits for the owner of its channel. SDKs reconnect after 5 s, and a timer
 /// can be a second late.
@@ -541,6 +541,6 @@ impl Centrifuge {
 
 /// Reserves bytes that the client has chosen.
 pub(super) fn reserve(bytes: usize, context: &mut Context<'_>) -> Result<(), Refusal> {
-    let is_full = || Refusal::limited(error::LIMIT_EXCEEDED, Limiter::Work, Resource::Kept.limit());
+    let is_full = || Refusal::limited(error::LIMIT_EXCEEDED, Limiter::Work, NO_KEPT_BYTES);
     context.reserve(bytes).then_some(()).ok_or_else(is_full)
 }

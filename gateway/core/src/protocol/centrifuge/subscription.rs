@@ -192,6 +192,21 @@ impl Subscriptions {
 }
 
 impl Subscription {
+    /// Its memory. Its filter is reserved.
+    pub(super) fn bytes(&self) -> usize {
+        /// The name of its channel has a header, and a membership has entries at worker and edge.
+        const FURTHER_BYTES: usize = 128;
+        let of_pending = |pending: &Pending| {
+            size_of::<Pending>() + pending.request.epoch.len() + pending.result.publication_bytes()
+        };
+        size_of::<Self>()
+            + FURTHER_BYTES
+            + self.channel.as_str().len()
+            + self.info.len()
+            + self.grant.as_deref().map_or(0, Grant::bytes)
+            + self.pending.as_deref().map_or(0, of_pending)
+    }
+
     pub(super) fn due(&self) -> Option<Timestamp> {
         match &self.pending {
             Some(pending) => pending.deadline,

@@ -106,6 +106,11 @@ pub fn session(
 }
 
 impl Session for MastodonSession {
+    fn bytes(&self) -> usize {
+        let labels: usize = self.streams.iter().map(|stream| stream.label.len()).sum();
+        self.streams.capacity() * size_of::<Stream>() + 2 * labels
+    }
+
     fn protocol(&self) -> &'static str {
         "mastodon"
     }

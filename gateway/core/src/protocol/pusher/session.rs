@@ -50,6 +50,12 @@ impl Session for PusherSession {
         "pusher"
     }
 
+    fn bytes(&self) -> usize {
+        /// The entries of a member here and at the edge.
+        const MEMBER_BYTES: usize = 512;
+        self.users.len() * MEMBER_BYTES + self.tokens.as_deref().map_or(0, Tokens::bytes)
+    }
+
     fn profile(&self) -> Profile {
         Profile::WEBSOCKET
     }

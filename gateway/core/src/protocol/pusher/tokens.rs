@@ -86,6 +86,12 @@ pub(super) fn is_token(auth: &str) -> bool {
 }
 
 impl Tokens {
+    /// Its memory. The latest token is there as text, and as what it grants.
+    pub(super) fn bytes(&self) -> usize {
+        let latest = self.latest.as_ref().map_or(0, |(token, _)| token.len());
+        2 * latest + self.leases.len() * 2 * size_of::<(ChannelName, Lease)>()
+    }
+
     /// Takes a token. `signed_in`: the channel of the user that the client has signed in as.
     pub(super) fn show(
         &mut self,

@@ -6,7 +6,6 @@ use super::{Clients, Task};
 use crate::hub::ConnectionIndex;
 use crate::limits::Limiter;
 use crate::protocol::{Close, CloseReason, Transport};
-use crate::work::{Party, Payer};
 use crate::worker::account::{Account, HELD_BYTES_MAX, HeldInput};
 use crate::worker::client::Stage;
 use crate::worker::{Count, Effect};
@@ -15,13 +14,7 @@ impl<S: io::Write> Clients<S> {
     /// The account of an open client. [`Self::review_account`] must follow a change.
     pub(in crate::worker) fn account(&mut self, index: ConnectionIndex) -> Option<&mut Account> {
         let open = self.open_mut(index)?;
-        let new = || {
-            Box::new(Account::new(Payer(
-                open.connection.app().id.clone(),
-                Party::Clients,
-            )))
-        };
-        Some(open.account.get_or_insert_with(new))
+        Some(open.account.get_or_insert_with(|| Box::new(Account::new())))
     }
 
     /// Whether the next command of a client has to wait for its session, its earlier work or its standing.
@@ -70,7 +63,6 @@ impl<S: io::Write> Clients<S> {
             return;
         };
         account.is_writing &= client.output.outbox.owes();
-        account.recount(&mut self.kept);
         let should_pause = client.websocket.is_some() && account.should_pause();
         if std::mem::replace(&mut account.is_paused, should_pause) != should_pause {
             self.effects.push(if should_pause {
@@ -91,22 +83,10 @@ impl<S: io::Write> Clients<S> {
         }
     }
 
-    /// Releases what a client has had. Its socket is read again, for the end of the handshake.
-    pub(super) fn close_account(&mut self, index: ConnectionIndex, account: Account) {
-        self.effects
-            .extend(account.is_paused.then_some(Effect::Resume(index)));
-        account.close(&mut self.kept);
-    }
-
-    /// Whether any client has unanswered questions or held input, or a client that has left has bytes.
+    /// Whether any client has unanswered questions or held input.
     pub(in crate::worker) fn has_open_work(&self) -> bool {
-        let mut accounts = self
-            .iter_open()
-            .filter_map(|(_, client)| client.open()?.account.as_deref())
-            .peekable();
-        match accounts.peek() {
-            Some(_) => accounts.any(Account::is_busy),
-            None => !self.kept.is_empty(),
-        }
+        let open = self.iter_open();
+        open.filter_map(|(_, client)| client.open()?.account.as_deref())
+            .any(Account::is_busy)
     }
 }

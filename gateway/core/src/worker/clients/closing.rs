@@ -7,6 +7,7 @@ use std::sync::Arc;
 use proto::console::{Event, TOKEN_NOT_RENEWED};
 use proto::outcome::{Operation, Outcome};
 
+use super::memory::Size;
 use super::{Clients, Departure, Task, Turns};
 use crate::connection::Connection;
 use crate::hub::Hub;
@@ -38,20 +39,27 @@ impl<S: io::Write> Clients<S> {
         index: ConnectionIndex,
         message: String,
     ) {
-        // First, so that the record knows what has waited.
-        let close = Close::new(CloseReason::OverCapacity, message);
-        let waiting = self.get(index).map(|it| it.output.outbox.publications());
-        self.observer.dropping = waiting.unwrap_or_default() as u64;
-        let farewell = self.end_with(index, &close, close.reason.label());
-        self.observer.dropping = 0;
-        let Some(client) = self.get_mut(index) else {
+        if self.get(index).is_none() {
             return;
-        };
-        client.output.outbox.drop_unsent();
+        }
+        self.close_at_once(index, &Close::new(CloseReason::OverCapacity, message));
         self.count(Count::CutOff);
         let channels = hub.channels_of(index).take(LOGGED_CHANNELS);
         let channels = channels.map(|(key, _)| key.clone()).collect();
         self.effects.push(Effect::TooSlow(index, channels));
+    }
+
+    /// Sends the reason for the end in place of what waits for a client.
+    pub(super) fn close_at_once(&mut self, index: ConnectionIndex, close: &Close) {
+        // First, so that the record knows what has waited.
+        let waiting = self.get(index).map(|it| it.output.outbox.publications());
+        self.observer.dropping = waiting.unwrap_or_default() as u64;
+        let farewell = self.end_with(index, close, close.reason.label());
+        self.observer.dropping = 0;
+        if let Some(client) = self.get_mut(index) {
+            client.output.outbox.drop_unsent();
+            client.output.outbox.shrink();
+        }
         if let Some(farewell) = farewell {
             self.send_farewell(index, farewell);
         }
@@ -135,6 +143,7 @@ impl<S: io::Write> Clients<S> {
         self.end_session(index, label, "");
         if let Some(mut client) = self.table.try_remove(index.0 as usize) {
             self.budget.recount(&mut client.counted, 0);
+            self.sizes.set(index, Size::default());
         }
         assert!(
             !self.table.is_empty() || self.budget.waiting() == 0,
@@ -232,8 +241,9 @@ impl<S: io::Write> Clients<S> {
         else {
             unreachable!("the client is open");
         };
-        if let Some(account) = account {
-            self.close_account(index, *account);
+        // The socket is read again, for the end of the handshake.
+        if account.is_some_and(|account| account.is_paused) {
+            self.effects.push(Effect::Resume(index));
         }
         self.end_user(index, connection.app());
         let (reports, has_panicked) = session.end();

@@ -68,6 +68,11 @@ impl<S: io::Write> Clients<S> {
         self.users.counts = counts;
     }
 
+    /// Whether a client has shown a token or a signature.
+    pub(in crate::worker) fn is_signed(&self, index: ConnectionIndex) -> bool {
+        self.users.proofs.contains_key(&index) || self.observer.identity(index).is_signed
+    }
+
     /// A session receives a valid token with a user. It may have been revoked since it was verified.
     pub(in crate::worker) fn show_token(&mut self, index: ConnectionIndex, issued_at: u64) {
         if self.connection(index).is_some() {

@@ -45,6 +45,8 @@ pub(in crate::worker) struct Identity {
     pub(in crate::worker) library: Option<Arc<str>>,
     pub(in crate::worker) users: Box<[Arc<str>]>,
     pub(in crate::worker) is_traced: bool,
+    /// Whether a token, a signature or the backend has allowed one of its subscriptions.
+    pub(super) is_signed: bool,
     /// Whether its attempt to connect has an outcome.
     is_concluded: bool,
     /// Whether that attempt has succeeded.
@@ -90,6 +92,10 @@ impl Observer {
 
     pub(in crate::worker) fn identity(&self, index: ConnectionIndex) -> &Identity {
         &self.identities[index.0 as usize]
+    }
+
+    pub(in crate::worker) fn set_signed(&mut self, index: ConnectionIndex) {
+        self.identities[index.0 as usize].is_signed = true;
     }
 
     pub(super) fn is_accepted(&self, index: ConnectionIndex) -> bool {

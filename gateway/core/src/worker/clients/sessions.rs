@@ -78,12 +78,7 @@ impl<S: io::Write> Clients<S> {
                 .as_ref()
                 .is_none_or(|account| account.may_call_proxy()),
             answer_room: self.budget.answer_room(),
-            kept: (
-                open.account
-                    .as_ref()
-                    .map_or(0, |account| account.kept_bytes),
-                &self.kept,
-            ),
+            kept: open.account.as_ref().map_or(0, |it| it.kept_bytes),
             output: &mut client.output,
             socket: &mut client.socket,
             deflater: client.compresses.then_some(&mut self.deflater),

@@ -3,6 +3,7 @@
 use super::*;
 use crate::limits::Limiter;
 use crate::protocol::{Action, Activity, Close, Context, Farewell, Notice, Opaque, Profile};
+use crate::step::Delay;
 use crate::work::{KEPT_BYTES_MAX, Kind, REQUESTS_MAX, Work};
 
 /// Each command costs this. With `None`, it keeps its bytes instead.
@@ -200,21 +201,17 @@ fn commands_above_the_rate_are_delayed_and_counted() {
 }
 
 #[test]
-fn the_clients_of_one_app_leave_room_for_what_those_of_another_keep() {
+fn what_a_session_keeps_has_a_limit_and_counts_until_its_end() {
     let mut bench = Bench::new(Slow::Disconnect);
-    let other = App::new("b".parse().unwrap(), "other", "secret");
-    let clients = [app(), app(), other].map(|app| bench.admit(app, Box::new(Asking(None))));
-    let keeps = |bench: &mut Bench, at: usize| {
-        let (client, socket) = &clients[at];
-        bench.send(*client, Frame::Text(&"x".repeat(1_000)));
-        bench.run();
-        socket.take(usize::MAX) == "y"
-    };
-    // A quarter of the budget of the outboxes.
-    assert_eq!((0..30).filter(|_| keeps(&mut bench, 0)).count(), 25);
-    assert_eq!([1, 2].map(|at| keeps(&mut bench, at)), [false, true]);
-    bench.worker.lost(clients[0].0, &mut bench.effects);
-    assert!(keeps(&mut bench, 1));
+    let (client, socket) = bench.admit(app(), Box::new(Asking(None)));
+    let idle = bench.worker.memory();
+    (0..20).for_each(|_| bench.send(client, Frame::Text(&"x".repeat(60_000))));
+    bench.run();
+    let kept = socket.take(usize::MAX).matches('y').count();
+    assert_eq!(kept, KEPT_BYTES_MAX / 60_000);
+    assert!(bench.worker.memory() >= idle + kept * 60_000);
+    bench.worker.lost(client, &mut bench.effects);
+    assert_eq!(bench.worker.memory(), 0);
 }
 
 #[test]
@@ -232,4 +229,20 @@ fn answers_use_up_their_room_until_the_next_flush() {
     assert_eq!(room(&bench), whole - 2 * "answer".len());
     bench.run();
     assert_eq!(room(&bench), whole);
+}
+
+#[test]
+fn a_client_stays_while_its_join_waits_for_an_allowance() {
+    for (cause, stays) in [(Delay::Allowance, true), (Delay::Memory, false)] {
+        let mut bench = Bench::new(Slow::Disconnect);
+        let (client, _socket) = bench.connect();
+        bench.command(client, "pusher:subscribe");
+        for secs in [5, 10, 15, 20] {
+            let (now, workers) = (NOW + Duration::from_secs(secs), Workers::only(WorkerId(0)));
+            let input = Input::Step(key(), Step::Delayed { workers, cause });
+            bench.worker.handle(now, input, &mut bench.effects);
+            bench.tick(now);
+        }
+        assert_eq!(bench.worker.subscriptions() == 1, stays);
+    }
 }

@@ -9,6 +9,7 @@ use proto::time::Timestamp;
 
 use super::Replicas;
 use crate::budget::{Account, Eviction, Kind, Refused, Usage};
+use crate::disk::Entry;
 use crate::serving::pairs::Confirmation;
 use crate::shard::Shard;
 
@@ -41,7 +42,7 @@ impl Replicas {
                 &Account::of(Kind::Channels, replica.fragments.memory()),
             );
         }
-        sum
+        sum.in_format(self.agreed.format)
     }
 
     /// The state of all replicas.
@@ -57,8 +58,17 @@ impl Replicas {
             return;
         }
         self.round
-            .run(&mut self.replicas, eviction, |_, replica, eviction| {
-                replica.shard.evict(eviction);
+            .run(&mut self.replicas, eviction, |shard, replica, eviction| {
+                if let Some(record) = replica.shard.evict(eviction)
+                    && let Some(unwritten) = &mut self.unwritten
+                {
+                    let (fence, records) = (replica.fence, vec![record]);
+                    unwritten.push(Entry {
+                        shard,
+                        fence,
+                        records,
+                    });
+                }
             });
         if eviction.evicted.total() > 0 {
             self.changed_memory = usize::MAX;

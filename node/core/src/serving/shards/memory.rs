@@ -24,7 +24,7 @@ impl Shards {
         self.served
             .values()
             .for_each(|shard| shard.measure(&mut sum));
-        sum
+        sum.in_format(self.agreed.format)
     }
 
     /// Evicts history and tombstones.

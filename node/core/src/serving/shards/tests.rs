@@ -136,6 +136,8 @@ fn join(shard: u16, fence: u64, version: u64) -> Request {
         since: Since::Now,
         version,
         is_counted: false,
+        bytes_max: None,
+        is_signed: false,
     })
 }
 

@@ -1,16 +1,38 @@
 //! The memory of channels, and their eviction. [`crate::budget`] has the rules.
 //!
-//! Each node evicts by itself, without a record. The histories of owner and standby are endings of
-//! the same sequence, and may begin at different offsets.
+//! Each node evicts by itself. The histories of owner and standby are endings of the same sequence,
+//! and may begin at different offsets. A node records evictions of default history in its own log, so
+//! that a start needs no more memory than the process before it, and loses nothing more.
+
+use std::sync::Arc;
 
 use proto::channel::ChannelKey;
 use proto::id::AppId;
+use proto::position::Offset;
 use proto::time::Timestamp;
 
 use super::Channels;
 use crate::budget::{Account, Eviction, Kind, Usage};
 use crate::shard::channel::Channel;
+use crate::shard::record::Record;
 use crate::shard::replication::Replication;
+
+/// The channels that an eviction has changed.
+#[derive(Debug, Default)]
+pub(crate) struct Halved {
+    /// Those that have nothing left, in order.
+    idle: Vec<ChannelKey>,
+    /// Those that are durable, each with the first offset that it keeps.
+    durable: Vec<(ChannelKey, Offset)>,
+}
+
+impl Halved {
+    /// What the log of this node needs.
+    pub(crate) fn take_record(&mut self) -> Option<Arc<Record>> {
+        let firsts = std::mem::take(&mut self.durable);
+        (!firsts.is_empty()).then(|| Arc::new(Record::Shortened(firsts)))
+    }
+}
 
 impl Channels {
     /// The memory of all channels and tombstones, in bytes.
@@ -36,10 +58,9 @@ impl Channels {
         sum.add(None, &self.positions());
     }
 
-    /// Drops the older half of the tombstones and large histories that an eviction names. Returns
-    /// the channels that have nothing left, in order.
-    pub(crate) fn evict_halves(&mut self, eviction: &mut Eviction) -> Vec<ChannelKey> {
-        let (mut evicted, mut idle) = (Usage::default(), Vec::new());
+    /// Drops the older half of the tombstones and large histories that an eviction names.
+    pub(crate) fn evict_halves(&mut self, eviction: &mut Eviction) -> Halved {
+        let (mut evicted, mut halved) = (Usage::default(), Halved::default());
         if eviction.wants_tombstones() {
             let before = self.tombstones.memory();
             eviction.visits += self.tombstones.len() / 2;
@@ -48,34 +69,50 @@ impl Channels {
             evicted.add(None, &Account::of(Kind::Tombstones, bytes));
         }
         let is_wanted = |(app, account): (Option<&AppId>, &Account)| {
-            account.evictable() > 0 && app.is_some_and(|app| eviction.threshold(app).is_some())
+            app.is_some_and(|app| eviction.wanted(app, account).is_some())
         };
         if self.usage.accounts().any(is_wanted) {
             eviction.visits += self.len();
             let mut has_lost_repairs = false;
             for (key, channel) in &mut self.by_key {
-                let before = channel.account(key).evictable();
-                if eviction
-                    .threshold(&key.app)
-                    .is_some_and(|least| before >= least)
-                {
-                    has_lost_repairs |= channel.change(key, &mut self.usage, Channel::evict_half);
-                    let bytes = before - channel.account(key).evictable();
-                    evicted.add(Some(&key.app), &Account::of(Kind::History, bytes));
-                    idle.extend(channel.is_idle().then(|| key.clone()));
+                let wanted = eviction.wanted(&key.app, &channel.account(key));
+                let Some((kind, before, _)) = wanted.filter(|(_, bytes, least)| bytes >= least)
+                else {
+                    continue;
+                };
+                has_lost_repairs |= channel.change(key, &mut self.usage, Channel::evict_half);
+                let bytes = before - channel.account(key).get(kind);
+                evicted.add(Some(&key.app), &Account::of(kind, bytes));
+                halved.idle.extend(channel.is_idle().then(|| key.clone()));
+                if channel.is_durable {
+                    halved.durable.push((key.clone(), channel.first_kept()));
                 }
             }
             if has_lost_repairs {
-                self.repair.retain(|key, offset| {
-                    self.by_key
-                        .get(key)
-                        .is_some_and(|channel| channel.holds(offset))
-                });
+                self.drop_evicted_repairs();
             }
         }
         eviction.count(&evicted);
-        idle.sort_unstable();
-        idle
+        halved.idle.sort_unstable();
+        halved
+    }
+
+    /// Applies [`Record::Shortened`].
+    pub(crate) fn replay_eviction(&mut self, firsts: Vec<(ChannelKey, Offset)>) {
+        for (key, first) in firsts {
+            if let Some(channel) = self.by_key.get_mut(&key) {
+                channel.change(&key, &mut self.usage, |it| it.evict_before(first));
+            }
+        }
+        self.drop_evicted_repairs();
+    }
+
+    fn drop_evicted_repairs(&mut self) {
+        self.repair.retain(|key, offset| {
+            self.by_key
+                .get(key)
+                .is_some_and(|channel| channel.holds(offset))
+        });
     }
 
     /// Evicts at the owner. Channels that have nothing left become tombstones at once, because
@@ -86,7 +123,11 @@ impl Channels {
         eviction: &mut Eviction,
         replication: &mut Replication,
     ) {
-        for key in self.evict_halves(eviction) {
+        let mut halved = self.evict_halves(eviction);
+        if let Some(record) = halved.take_record() {
+            replication.write_locally(&record);
+        }
+        for key in halved.idle {
             self.remove_if_unused(now, &key, replication);
         }
         if self.has_many_stale_timers() {

@@ -81,6 +81,8 @@ impl World {
             since: Since::Now,
             version: self.version,
             is_counted,
+            bytes_max: None,
+            is_signed: false,
         });
         self.tell(Input::Request { from, request })
     }

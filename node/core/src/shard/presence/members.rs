@@ -9,7 +9,7 @@ use proto::time::Timestamp;
 
 use crate::shard::Shard;
 use crate::shard::appending::{Appended, Appender};
-use crate::shard::capacity::Capacity;
+use crate::shard::capacity::{Capacity, Creator};
 use crate::shard::change::{ChangeKind, ChannelChange};
 use crate::shard::effect::Decision;
 use crate::shard::gateways::Gateways;
@@ -67,8 +67,9 @@ impl<'a> Members<'a> {
             Admission::New => {
                 // Until then, the gateway states the members that it had before this owner began.
                 if self.gateways.has_stated(from) {
+                    let creator = Creator::client(!member.user.id.is_empty());
                     self.capacity
-                        .check_memory(&key, true, replication, decisions)?;
+                        .check_memory(&key, creator, replication, decisions)?;
                 }
                 let change = roster.with(member);
                 Ok(Outcome::Appended(

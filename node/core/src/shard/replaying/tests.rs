@@ -387,6 +387,8 @@ fn nothing_leaves_before_the_standby_has_confirmed_it() {
         since: Since::Now,
         version: 1,
         is_counted: false,
+        bytes_max: None,
+        is_signed: false,
     }));
     assert_eq!(two.performed, []);
     two.carry();
@@ -773,7 +775,7 @@ proptest! {
                     key: key(channel),
                     count: 1,
                     since: Since::Now,
-                    version: 1, is_counted: false })),
+                    version: 1, is_counted: false, bytes_max: None, is_signed: false })),
                 Move::Pass(ms) => {
                     two.pass(ms);
                     two.tell(Input::Tick);

@@ -83,6 +83,13 @@ impl Replication {
         });
     }
 
+    /// Writes a record that no standby receives.
+    pub(in crate::shard) fn write_locally(&mut self, record: &Arc<Record>) {
+        if let Some(disk) = &mut self.disk {
+            disk.push(record);
+        }
+    }
+
     /// The entry with this number and all earlier ones are on disk, unless some were left out.
     pub(in crate::shard) fn set_synced(&mut self, number: u64, is_written: bool) {
         if let Some(disk) = &mut self.disk {

@@ -1,7 +1,7 @@
 use proto::channel::ChannelName;
 
 use super::*;
-use crate::budget::{Budget, Kind, Refused};
+use crate::budget::{Budget, Kind, PartlyRefused, Refused};
 
 fn usage(shard: &Shard) -> Usage {
     let (mut counted, mut found) = (Usage::default(), Usage::default());
@@ -41,7 +41,10 @@ fn refuse_all(shard: &mut Shard) {
 fn refused_clients_create_no_channel_by_joining_or_leaving_but_users_connect() {
     let mut shard = shard();
     let refusals = Refusals {
-        of_clients: Refused::All,
+        partly: PartlyRefused {
+            anonymous: Refused::All,
+            ..PartlyRefused::default()
+        },
         ..Refusals::default()
     };
     shard.handle(
@@ -59,7 +62,17 @@ fn refused_clients_create_no_channel_by_joining_or_leaving_but_users_connect() {
         join("#server-to-user-42", 3, None),
     );
     ask(&mut shard, 0, gateway(1), publish("of-backend", 1));
-    for name in ["#server-to-user-42", "of-backend"] {
+    let Request::Join(usual) = join("signed", 4, None) else {
+        unreachable!()
+    };
+    let is_signed = true;
+    ask(
+        &mut shard,
+        0,
+        gateway(1),
+        Request::Join(Join { is_signed, ..usual }),
+    );
+    for name in ["#server-to-user-42", "of-backend", "signed"] {
         assert!(shard.channels.get(&key(name)).is_some(), "{name}");
     }
 }
@@ -70,7 +83,7 @@ fn commands_are_refused_only_for_their_own_allowance_and_are_in_no_checkpoint() 
         channel: ChannelName::of_hashed_session([7; 64]),
         ..key("c")
     };
-    for (of_clients, of_commands, is_kept) in [
+    for (anonymous, commands, is_kept) in [
         (Refused::All, Refused::None, true),
         (Refused::None, Refused::All, false),
     ] {
@@ -86,8 +99,11 @@ fn commands_are_refused_only_for_their_own_allowance_and_are_in_no_checkpoint() 
             Request::Join(Join { key, ..usual }),
         );
         let refusals = Arc::new(Refusals {
-            of_clients,
-            of_commands,
+            partly: PartlyRefused {
+                anonymous,
+                commands,
+                ..PartlyRefused::default()
+            },
             ..Refusals::default()
         });
         shard.handle(Timestamp(0), Input::Refusals(refusals), &mut Vec::new());

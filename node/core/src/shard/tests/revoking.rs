@@ -98,6 +98,7 @@ fn is_answered(shard: &mut Shard, at: u64) -> bool {
         what: QueryKind::Standing {
             key: user("app", 1),
         },
+        bytes_max: None,
     });
     answers(shard, at, gateway(1), query)
 }

@@ -19,6 +19,8 @@ impl Two {
             since: Since::Now,
             version: 1,
             is_counted: false,
+            bytes_max: None,
+            is_signed: false,
         }));
         two.publish_large(150);
         two.recruit();

@@ -77,6 +77,8 @@ fn unreplicated_publications_wait_for_no_standby_and_are_lost_with_the_owner() {
         since: Since::Delivered(position(&replies[1])),
         version: 1,
         is_counted: false,
+        bytes_max: None,
+        is_signed: false,
     });
     let mut effects = Vec::new();
     let from = gateway();

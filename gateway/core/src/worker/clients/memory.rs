@@ -1,0 +1,113 @@
+//! The part of a worker's clients in the [budget](crate::memory). A client is counted again after each
+//! input and each task.
+
+use std::io;
+
+use proto::id::ConnectionId;
+
+use super::Clients;
+use crate::hub::Hub;
+use crate::memory::{CONNECTION_BYTES, Holder};
+use crate::protocol::{Close, CloseReason};
+use crate::workers::ConnectionIndex;
+
+/// A frame that has begun is kept for the client, unless it is larger than this.
+const TORN_BYTES_MAX: usize = 64 * 1_024;
+
+/// The bytes of the clients, without outboxes and subscriptions. They are not in the table of clients,
+/// because a delivery does not read them.
+#[derive(Debug, Default)]
+pub(super) struct Sizes {
+    /// By [`ConnectionIndex`].
+    all: Vec<Size>,
+    sum: usize,
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Size {
+    /// As they were last counted.
+    bytes: u32,
+    /// The part that its socket holds.
+    of_socket: u32,
+}
+
+impl Sizes {
+    fn get(&self, index: ConnectionIndex) -> Size {
+        self.all.get(index.0 as usize).copied().unwrap_or_default()
+    }
+
+    pub(super) fn set(&mut self, index: ConnectionIndex, size: Size) {
+        let at = index.0 as usize;
+        self.all.resize(self.all.len().max(at + 1), Size::default());
+        let before = std::mem::replace(&mut self.all[at], size);
+        self.sum = self.sum + size.bytes as usize - before.bytes as usize;
+    }
+
+    /// No client has this index or a higher one.
+    pub(super) fn shrink_to(&mut self, places: usize) {
+        self.all.truncate(places);
+        self.all.shrink_to_fit();
+    }
+}
+
+impl<S: io::Write> Clients<S> {
+    /// The bytes of all clients, without their subscriptions.
+    pub(in crate::worker) fn memory(&self) -> usize {
+        self.sizes.sum + self.budget.waiting()
+    }
+
+    pub(in crate::worker) fn recount(&mut self, index: ConnectionIndex) {
+        self.count_with_socket(index, self.sizes.get(index).of_socket);
+    }
+
+    pub(in crate::worker) fn set_socket_bytes(&mut self, index: ConnectionIndex, bytes: u32) {
+        if self.sizes.get(index).of_socket != bytes {
+            self.count_with_socket(index, bytes);
+        }
+    }
+
+    /// A client that is being closed counts only with its outbox. It is gone within seconds, and others
+    /// must not be closed for it meanwhile.
+    fn count_with_socket(&mut self, index: ConnectionIndex, of_socket: u32) {
+        let Some(client) = self.get(index) else {
+            return;
+        };
+        let of_open = client.open().map_or(0, |open| {
+            CONNECTION_BYTES
+                + of_socket as usize
+                + client.websocket.as_ref().map_or(0, |it| it.bytes())
+                + open.account.as_ref().map_or(0, |account| account.bytes())
+                + open.session.bytes()
+        });
+        let bytes = u32::try_from(of_open + client.output.outbox.overhead()).unwrap_or(u32::MAX);
+        self.sizes.set(index, Size { bytes, of_socket });
+    }
+
+    /// The open clients with their sizes.
+    pub(in crate::worker) fn holders(
+        &self,
+        hub: &Hub,
+    ) -> Vec<Holder<(ConnectionIndex, ConnectionId)>> {
+        let holders = self.iter_open().filter_map(|(index, client)| {
+            let connection = &client.open()?.connection;
+            Some(Holder {
+                bytes: self.sizes.get(index).bytes as usize + client.counted + hub.memory_of(index),
+                since: connection.opened_at(),
+                key: (index, connection.id()),
+            })
+        });
+        holders.collect()
+    }
+
+    /// Disconnects a client for its size, and drops what it holds.
+    pub(in crate::worker) fn close_for_memory(&mut self, index: ConnectionIndex, bytes: usize) {
+        let message = format!(
+            "the server has no memory left, and this connection is among the largest, with {bytes} bytes"
+        );
+        self.close_at_once(index, &Close::new(CloseReason::Full, message));
+        let outbox = self.get(index).map(|client| &client.output.outbox);
+        if outbox.is_some_and(|outbox| outbox.bytes() + outbox.overhead() > TORN_BYTES_MAX) {
+            self.lose(index);
+        }
+    }
+}
