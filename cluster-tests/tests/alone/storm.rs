@@ -1,6 +1,6 @@
 //! A gateway is killed, and all its clients connect to another one at once. Each receives
-//! what it missed, the clients that were there before are not affected, and each channel
-//! causes one request on the bus.
+//! what it missed, the clients that were there before are not affected, and what each channel
+//! missed crosses the bus once.
 
 use std::collections::BTreeMap;
 
@@ -25,12 +25,13 @@ async fn subscribe_to_requests(bus: &NatsBus, node: &str) -> Result<Subscription
     Ok(bus.subscribe(Subject { cluster, address }).await?)
 }
 
-/// Number of requests for missed publications that a gateway has sent so far, by channel.
+/// The requests for missed publications that a gateway has sent so far, by channel: for each,
+/// whether its answer may have content.
 async fn missed_requests(
     subscription: &mut Subscription,
     gateway: &str,
-) -> Result<BTreeMap<String, u32>> {
-    let mut missed_requests = BTreeMap::new();
+) -> Result<BTreeMap<String, Vec<bool>>> {
+    let mut missed_requests = BTreeMap::<_, Vec<_>>::new();
     let quiet = std::time::Duration::from_millis(500);
     while let Ok(Some(bytes)) = tokio::time::timeout(quiet, subscription.next()).await {
         let Message::Requests(requests) = codec::decode(&bytes)? else {
@@ -44,7 +45,8 @@ async fn missed_requests(
                 && matches!(join.since, Since::Cursor(_))
             {
                 let channel = join.key.channel.to_string();
-                *missed_requests.entry(channel).or_default() += 1;
+                let requests = missed_requests.entry(channel).or_default();
+                requests.push(join.bytes_max != Some(0));
             }
         }
     }
@@ -125,14 +127,16 @@ async fn clients_of_a_killed_gateway_move_to_another_at_once() -> Result<()> {
     for number in 0..100 {
         assert_eq!(there.frame().await?["data"], number.to_string());
     }
-    let mut counts = BTreeMap::new();
+    let mut requests = BTreeMap::new();
     for subscription in &mut subscriptions {
-        counts.append(&mut missed_requests(subscription, "g2").await?);
+        requests.append(&mut missed_requests(subscription, "g2").await?);
     }
-    assert_eq!(counts.len(), CHANNELS, "{counts:?}");
-    // A second request would be justified for a client that connected during the first
-    // one and needs older publications. No client does here.
-    assert!(counts.values().all(|count| *count == 1), "{counts:?}");
+    assert_eq!(requests.len(), CHANNELS, "{requests:?}");
+    // One request learns the size, and one fetches the publications. Another would be justified
+    // for a client that connected meanwhile and needs older publications. No client does here.
+    for (channel, with_content) in &requests {
+        assert_eq!(with_content, &[false, true], "{channel}");
+    }
     let recovered = metric_at(&admin, "dunlin_recoveries_total", &["recovered"]).await?;
     assert_eq!(recovered, (CHANNELS * CLIENTS) as f64);
     // They receive later publications like all other clients.
