@@ -265,13 +265,10 @@ impl World {
             if let (Some(leader), [RaftRequest::Propose(Command::Replicas(sets))]) =
                 (leader, &mut proposal.requests[..])
             {
-                let slot = &self.slots[leader];
+                let (now, slot) = (self.timestamp(leader), &mut self.slots[leader]);
                 let cluster = &self.agreement.state(slot.applied).cluster;
-                slot.membership.observations.stalls.keep_standbys(
-                    self.timestamp(leader),
-                    cluster,
-                    sets,
-                );
+                let stalls = &mut slot.membership.observations.stalls;
+                stalls.review_drops(now, cluster, sets);
             }
             return self.conclude(proposal, leader.is_some());
         };

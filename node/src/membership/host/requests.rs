@@ -63,7 +63,7 @@ impl Host {
         self.monitor
             .lock()
             .stalls
-            .keep_standbys(Timestamp::now(), &cluster, &mut sets);
+            .review_drops(Timestamp::now(), &cluster, &mut sets);
         (!sets.is_empty()).then_some(Command::Replicas(sets))
     }
 

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use super::pairs::{self, PairReport};
 use super::probation::Probation;
 use super::{FRESH, Unavailable};
-use crate::cluster::{Cluster, ReplicaSet};
+use crate::cluster::{Cluster, ReplicaSet, Row};
 
 /// A sync of this length or more is slow.
 pub const SLOW_SYNC: Duration = Duration::from_secs(1);
@@ -34,6 +34,8 @@ pub(super) const WELL_NODES_MIN: usize = 2;
 /// A node keeps failing if it has failed this often, each time within the pause after the last time.
 const FAILURES_MIN: usize = 3;
 const FAILURES_PAUSE: Duration = Duration::from_secs(15);
+/// A lapse is over when its node has reported for this long without being blamed.
+const LAPSE_ENDS_AFTER: Duration = Duration::from_millis(500);
 /// After this time in which a stalled owner has given no shard away, its standbys are promoted.
 const STUCK: Duration = Duration::from_secs(4);
 /// A leader resigns when it has been blamed for this long. It has given its shards away by then.
@@ -68,7 +70,7 @@ pub enum StallCause {
     Pairs,
     /// It gets no lease from the leader, or does not apply the decisions that the lease requires.
     Lease,
-    /// It dies or is cut off again and again.
+    /// It dies, is cut off, or costs shards their standby again and again.
     Failures,
 }
 
@@ -107,6 +109,15 @@ struct Record {
     probation: Probation,
     /// While it is stalled: the number of its shards, and since when it has had at least as many.
     shards: Option<(usize, Timestamp)>,
+    lapse: Option<Lapse>,
+}
+
+/// A time in which a node is blamed for lapsed leases, but too short for it to be out.
+#[derive(Debug, Clone, Copy)]
+struct Lapse {
+    last_blamed_at: Timestamp,
+    /// Whether a shard has lost its standby by it. That makes it a failure.
+    is_harmful: bool,
 }
 
 impl Record {
@@ -119,6 +130,7 @@ impl Record {
             cause: None,
             probation: Probation::default(),
             shards: None,
+            lapse: None,
         }
     }
 
@@ -133,6 +145,19 @@ impl Record {
     fn lasting_trouble(&self) -> Option<StallCause> {
         self.trouble
             .filter(|trouble| self.has_lasted(trouble.patience()))
+    }
+
+    /// Returns whether a harmful lapse has ended.
+    fn follow_lapse(&mut self, now: Timestamp, is_blamed: bool) -> bool {
+        if is_blamed {
+            self.lapse = Some(Lapse {
+                last_blamed_at: now,
+                is_harmful: self.lapse.is_some_and(|lapse| lapse.is_harmful),
+            });
+        }
+        let is_over =
+            |lapse: &mut Lapse| self.reported_at.since(lapse.last_blamed_at) >= LAPSE_ENDS_AFTER;
+        (self.lapse.take_if(is_over)).is_some_and(|lapse| lapse.is_harmful)
     }
 
     fn set_stalled(&mut self, now: Timestamp, is_stalled: bool) {
@@ -169,11 +194,7 @@ impl Stalls {
                 .is_some_and(|at| now.since(*at) < FAILURES_PAUSE)
         });
         for node in out.difference(&self.out).filter(|node| !is_planned(node)) {
-            let times = self.failures.entry(node.id.clone()).or_default();
-            if times.len() == FAILURES_MIN {
-                times.pop_front();
-            }
-            times.push_back(now);
+            add_failure(now, self.failures.entry(node.id.clone()).or_default());
         }
         self.out = out;
     }
@@ -187,13 +208,19 @@ impl Stalls {
             let Health {
                 disk, lacks_lease, ..
             } = record.health;
+            let is_blamed = blamed.contains(&node.incarnation);
+            if self.out.contains(node) {
+                record.lapse = None;
+            } else if record.follow_lapse(now, is_blamed) {
+                add_failure(now, self.failures.entry(node.id.clone()).or_default());
+            }
             let failures = self.failures.get(&node.id);
             let troubles = [
                 (
                     disk.is_full || Duration::from_millis(disk.sync_ms) >= SLOW_SYNC,
                     StallCause::Disk,
                 ),
-                (blamed.contains(&node.incarnation), StallCause::Pairs),
+                (is_blamed, StallCause::Pairs),
                 (
                     failures.is_some_and(|times| keeps_failing(now, times)),
                     StallCause::Failures,
@@ -297,8 +324,9 @@ impl Stalls {
     }
 
     /// Removes the proposals with which a node would drop a standby, although it is itself to blame.
-    /// The standby is about to replace it, and would otherwise have to be filled again.
-    pub fn keep_standbys(&self, now: Timestamp, cluster: &Cluster, sets: &mut Vec<ReplicaSet>) {
+    /// The standby is about to replace it, and would otherwise have to be filled again. The other
+    /// drops count against the standbys that are to blame.
+    pub fn review_drops(&mut self, now: Timestamp, cluster: &Cluster, sets: &mut Vec<ReplicaSet>) {
         let blamed = self.blamed(now, cluster);
         let is_well = |node: &NodeRef| {
             let record = self.nodes.get(node).filter(|record| record.is_current(now));
@@ -314,6 +342,14 @@ impl Stalls {
             let drops_all = set.standbys.is_empty() && blamed.contains(&set.owner.incarnation);
             !drops_all || row.is_none_or(|row| !row.in_sync().any(is_well))
         });
+        let bare = sets.iter().filter(|set| set.standbys.is_empty());
+        let rows = bare.filter_map(|set| cluster.rows().get(usize::from(set.shard.0))?.as_ref());
+        for standby in rows.flat_map(Row::in_sync) {
+            let record = self.nodes.get_mut(standby);
+            if let Some(lapse) = record.and_then(|record| record.lapse.as_mut()) {
+                lapse.is_harmful = true;
+            }
+        }
     }
 
     /// Whether the others have been unable to keep leases with a node for so long that it should not lead.
@@ -363,6 +399,13 @@ impl Stalls {
 fn can_take_shards(cluster: &Cluster, node: &NodeRef) -> bool {
     let member = cluster.members().get(&node.id);
     cluster.may_hold(node) && member.is_some_and(|member| !member.drains && !member.off_bus)
+}
+
+fn add_failure(now: Timestamp, failures: &mut VecDeque<Timestamp>) {
+    if failures.len() == FAILURES_MIN {
+        failures.pop_front();
+    }
+    failures.push_back(now);
 }
 
 fn keeps_failing(now: Timestamp, failures: &VecDeque<Timestamp>) -> bool {

@@ -217,3 +217,52 @@ fn a_probation_ends_early_only_while_shards_lack_a_copy() {
         assert_eq!(released_at, Some(expected_ms));
     }
 }
+
+#[test]
+fn short_lapses_are_failures_only_if_they_cost_a_standby() {
+    use crate::cluster::tests::{assignment, founding};
+    use crate::cluster::{Replica, Standby};
+    for (is_dropped, expected_ms) in [(false, None), (true, Some(4_700))] {
+        let (mut cluster, mut stalls) = (Cluster::default(), Stalls::default());
+        let nodes = [node("a", 1), node("b", 2), node("c", 3)];
+        cluster.apply(0, Command::Found(founding(1, 3)));
+        for node in &nodes {
+            let register = Command::Register(registration(node.id.as_str(), 1));
+            cluster.apply(node.incarnation.0, register);
+        }
+        cluster.apply(4, Command::Format(Format::Two));
+        cluster.apply(5, assignment(0, node("a", 1), None));
+        let set = |cluster: &Cluster, standbys| {
+            let row = cluster.rows()[0].as_ref().unwrap();
+            vec![ReplicaSet {
+                shard: proto::shard::ShardId(0),
+                owner: row.owner.clone(),
+                fence: row.fence,
+                version: row.version,
+                standbys,
+            }]
+        };
+        for (index, state) in [(6, Replica::Filling), (7, Replica::InSync)] {
+            let node = node("c", 3);
+            let sets = set(&cluster, vec![Standby { node, state }]);
+            cluster.apply(index, Command::Replicas(sets));
+        }
+        // Every two seconds, `c` is silent for 300 ms.
+        let is_stalled = |ms: &u64| {
+            let now = Timestamp(*ms);
+            for node in &nodes {
+                let mut health = Health::default();
+                if ms % 2_000 < 300 && node != &nodes[2] {
+                    health.pairs.lapsed.push(nodes[2].incarnation);
+                    health.pairs.kept.push(Incarnation(3 - node.incarnation.0));
+                }
+                stalls.report(now, node, health);
+            }
+            if is_dropped && ms % 2_000 == 400 {
+                stalls.review_drops(now, &cluster, &mut set(&cluster, Vec::new()));
+            }
+            stalls.changes(now, &cluster) == [(nodes[2].clone(), true)]
+        };
+        assert_eq!((0..20_000).step_by(100).find(is_stalled), expected_ms);
+    }
+}
