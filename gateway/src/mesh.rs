@@ -20,7 +20,8 @@ use proto::subject::Address;
 use proto::time::{Timestamp, UnixTime};
 use proto::{codec, probe};
 use proto_bus::Subscription;
-use proto_bus::conditions::{self, of_gateways::FOREIGN_NODES};
+use proto_bus::conditions;
+use proto_bus::conditions::of_gateways::{CHANNELS_BEHIND, FOREIGN_NODES};
 use proto_bus::ticks::{self, Ticker};
 use standings::StandingsOutput;
 use tokio::sync::{mpsc, watch};
@@ -187,12 +188,21 @@ impl Mesh {
                 // A regular tick that comes a moment too early would delay the beat by a period.
                 tick.add_tick(BEAT);
             }
+            if effects.iter().any(|it| matches!(it, Effect::Beat(_))) {
+                self.show_channels_behind();
+            }
             self.perform(&mut effects, &workers).await?;
             if std::mem::replace(&mut map_version, self.edge.map_version()) != map_version {
                 ticks::mark_trouble();
                 self.suspect_loss();
             }
         }
+    }
+
+    fn show_channels_behind(&self) {
+        let behind = self.edge.channels_behind(Timestamp::now());
+        let cause = (behind > 0).then(|| format!("channels that wait: {behind}"));
+        conditions::set(CHANNELS_BEHIND, "", cause);
     }
 
     fn show_cluster(&self, now: Timestamp) {

@@ -188,7 +188,9 @@ impl Gateway {
         let Stage::Serving(serving) = &self.stage else {
             return None;
         };
-        let mut vitals = serving.vitals.report(now);
+        let mut vitals = serving
+            .vitals
+            .report(now, serving.edge.channels_behind(now));
         for (key, reason) in serving
             .workers
             .iter()

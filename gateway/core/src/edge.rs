@@ -417,6 +417,12 @@ impl Edge {
         self.owners.nodes()
     }
 
+    /// The number of channels whose subscribers have waited for seconds for publications that an
+    /// owner has. It visits each channel that waits.
+    pub fn channels_behind(&self, now: Timestamp) -> usize {
+        self.joins.behind(now)
+    }
+
     /// Nodes that have sent batches or beats before and are silent now.
     pub fn silent_nodes(&self) -> usize {
         self.nodes.silent()

@@ -11,7 +11,7 @@ use proto::error::ErrorCode;
 use proto::outcome::{Operation, Outcome, Tally, Verdict};
 use proto::time::Timestamp;
 
-/// Stands for the two conditions that the shells raise when requests or probes fail.
+/// Stands for the conditions that the shells raise when requests or probes fail, or channels are behind.
 const FAILING: &Kind = &Kind::new(
     "failing",
     Impact::Outage,
@@ -49,7 +49,7 @@ impl Vitals {
         }
     }
 
-    pub(super) fn report(&self, now: Timestamp) -> GatewayVitals {
+    pub(super) fn report(&self, now: Timestamp, channels_behind: usize) -> GatewayVitals {
         let mut causes: BTreeMap<_, _> = self.outcomes.causes(Verdict::Failed);
         causes.extend(
             self.probes
@@ -57,6 +57,7 @@ impl Vitals {
                 .iter()
                 .map(|(node, cause)| (node.to_string(), cause.to_string())),
         );
+        causes.extend((channels_behind > 0).then(|| (String::new(), "behind".into())));
         let mut register = Register::new();
         register.replace(now, FAILING, &causes);
         GatewayVitals {

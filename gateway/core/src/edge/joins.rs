@@ -24,6 +24,8 @@ use crate::step::Delay;
 const RETRY: Duration = Duration::from_secs(1);
 /// How often workers learn that a join still waits for its allowance.
 const REMIND_EVERY: Duration = Duration::from_secs(5);
+/// A channel is behind if missed publications have not arrived after this time.
+const BEHIND_AFTER: Duration = Duration::from_secs(5);
 /// Most joins in a window.
 pub(super) const WINDOW: usize = 2_048;
 
@@ -40,6 +42,9 @@ pub(super) enum Priority {
 pub(super) struct Joins {
     /// By version.
     pending: HashMap<u64, PendingJoin>,
+    /// The joins on which live delivery depends, and whose owner has content for them. By version:
+    /// when the first join for that content began.
+    lacking: HashMap<u64, Timestamp>,
     /// By owner, and then by priority.
     windows: BTreeMap<NodeId, [Window; 2]>,
     pub(super) window_max: usize,
@@ -62,6 +67,7 @@ struct Window {
 struct PendingJoin {
     channel: ChannelAddress,
     priority: Priority,
+    began_at: Timestamp,
     /// The owner in whose window it counts.
     sent_to: Option<NodeId>,
     is_repeated: bool,
@@ -76,6 +82,7 @@ impl Default for Joins {
     fn default() -> Self {
         Self {
             pending: HashMap::new(),
+            lacking: HashMap::new(),
             windows: BTreeMap::new(),
             window_max: WINDOW,
             is_blocked: false,
@@ -120,21 +127,34 @@ impl Joins {
         attachment: &mut Attachment,
         allowance: u32,
     ) -> u64 {
+        let replaced = attachment.asked().expect("the caller has found its join");
+        let lacks_since = self.lacking.remove(&replaced);
+        self.end(replaced);
         let _ = attachment.restate();
         let version = self.insert(context, channel, attachment, Priority::Urgent);
+        self.lacking.extend(lacks_since.map(|at| (version, at)));
         self.send(context, version, attachment, allowance);
         version
     }
 
-    /// The answer to a join has content. Returns whether that is news.
-    pub(super) fn defer(&mut self, context: &mut Context<'_>, version: u64) -> bool {
+    /// The answer to a join has content. `is_live`: delivery depends on it. Returns whether that is news.
+    pub(super) fn defer(&mut self, context: &mut Context<'_>, version: u64, is_live: bool) -> bool {
         self.leave_window(version);
         let Some(join) = self.pending.get_mut(&version).filter(|it| !it.is_deferred) else {
             return false;
         };
         (join.is_deferred, join.due) = (true, Some(context.now));
+        if is_live {
+            self.lacking.entry(version).or_insert(join.began_at);
+        }
         self.repeat_after(context, version, REMIND_EVERY);
         true
+    }
+
+    /// The number of channels whose subscribers have waited long for publications that they missed.
+    pub(super) fn behind(&self, now: Timestamp) -> usize {
+        let all = self.lacking.values();
+        all.filter(|at| now.since(**at) >= BEHIND_AFTER).count()
     }
 
     /// A client with a token or a signature waits for a join. Returns whether that is news.
@@ -250,6 +270,9 @@ impl Joins {
     pub(super) fn end(&mut self, version: u64) {
         self.leave_window(version);
         self.pending.remove(&version);
+        if self.lacking.remove(&version).is_some() && self.lacking.is_empty() {
+            self.lacking = HashMap::new();
+        }
     }
 
     /// Plans a join if the owner has an outdated number of subscribers.
@@ -284,6 +307,7 @@ impl Joins {
         let join = PendingJoin {
             channel: channel.clone(),
             priority,
+            began_at: context.now,
             sent_to: None,
             is_repeated: false,
             is_deferred: false,

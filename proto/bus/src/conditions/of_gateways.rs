@@ -47,6 +47,15 @@ kinds! {
     )
     .grace_s(3);
 
+    /// Owners answer, but the publications that the gateway has missed do not arrive.
+    CHANNELS_BEHIND = Kind::new(
+        "channels_behind",
+        Impact::Outage,
+        "Subscribers wait for publications that their gateway has missed",
+        "Check the network between NATS and this gateway for losses and for its rate. The subscribers get the publications later, or a gap.",
+    )
+    .grace_s(1);
+
     /// It lasts for an hour.
     STANDINGS_LOST = Kind::new(
         "standings_lost",

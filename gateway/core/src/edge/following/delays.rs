@@ -28,9 +28,9 @@ impl Following<'_> {
         let Some(attachment) = attachment.filter(|it| it.asked() == Some(version)) else {
             return self.joins.end(version);
         };
-        if self.joins.defer(&mut self.context, version) {
+        let is_live = matches!(attachment.asked_since(), Since::Delivered(_));
+        if self.joins.defer(&mut self.context, version, is_live) {
             attachment.defer();
-            let is_live = matches!(attachment.asked_since(), Since::Delivered(_));
             let app = (!is_live).then_some(&channel.key.app);
             let owner = &self.context.owners[channel.shard].owner;
             self.allowances
@@ -89,11 +89,14 @@ impl Following<'_> {
 
     fn send_join(&mut self, version: u64, bytes: u32) -> Option<(ShardId, RequestId)> {
         let channel = self.joins.channel(version)?.clone();
-        self.joins.end(version);
         let attachment = self.channels.get_mut(&channel);
-        let attachment = attachment.filter(|it| it.asked() == Some(version))?;
+        let Some(attachment) = attachment.filter(|it| it.asked() == Some(version)) else {
+            self.joins.end(version);
+            return None;
+        };
         // A new version would hide that the channel has another owner.
         if version < self.passes.owner_since(channel.shard) {
+            self.joins.end(version);
             self.change(&channel, |_, _| Ask::No);
             return None;
         }

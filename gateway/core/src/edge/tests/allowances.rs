@@ -236,3 +236,25 @@ fn a_refused_join_is_repeated_for_a_signed_client_when_a_worker_has_one() {
 fn before_format_4_a_join_has_no_limit() {
     assert_eq!(Bench::new().follow(0, "c").bytes_max, None);
 }
+
+#[test]
+fn a_live_channel_whose_content_is_lost_again_and_again_is_behind() {
+    let mut bench = bench();
+    bench.attach("live", 1);
+    let early = bench.entry("live", FENCE, 3);
+    let mut live = join(bench.batch("a", 1, &[early]));
+    let mut resumed = join(bench.tell(0, resume(key("resumed"))));
+    for now in [1_000, 3_000, 4_999] {
+        for asked in [&mut live, &mut resumed] {
+            *asked = join(bench.reply(now, "a", too_large(asked.version, 100)));
+        }
+    }
+    assert_eq!(bench.edge.channels_behind(Timestamp(4_999)), 0);
+    assert_eq!(bench.edge.channels_behind(Timestamp(5_000)), 1);
+    let (worker, key) = (W, key("live"));
+    bench.tell(5_000, Input::Unfollow { worker, key });
+    for now in [10_000, 11_000] {
+        bench.tell(now, Input::Tick);
+    }
+    assert_eq!(bench.edge.channels_behind(Timestamp(11_000)), 0);
+}
