@@ -70,7 +70,7 @@ pub struct Worker {
     /// The gaps with which clients have resumed.
     pub resume_gaps: Vec<(ChannelKey, GapReason)>,
     /// Events for the record, until the gateway takes them.
-    pub observed: Vec<Event>,
+    observed: Vec<Event>,
     /// The ids of new connections, until the gateway takes them.
     pub opened: Vec<(Connection, ConnectionId)>,
     /// The orders of clients, until the gateway takes them.
@@ -256,6 +256,18 @@ impl Worker {
             let client = self.clients.remove(at);
             self.core.lost(client.index, &mut self.effects);
         }
+    }
+
+    /// The events for the record. The shell records the end of a client before it answers any question,
+    /// so they do not wait for the next run.
+    pub fn take_observed(&mut self) -> Vec<Event> {
+        let is_event = |effect: &mut Effect| matches!(effect, Effect::Observed(_));
+        for effect in self.effects.extract_if(.., is_event) {
+            if let Effect::Observed(event) = effect {
+                self.observed.push(*event);
+            }
+        }
+        std::mem::take(&mut self.observed)
     }
 
     /// A client sends a command.

@@ -28,8 +28,8 @@ impl Gateway {
         for worker in &mut serving.workers {
             opened.append(&mut worker.opened);
             for mut event in worker
-                .observed
-                .drain(..)
+                .take_observed()
+                .into_iter()
                 .filter(|event| Record::keeps(event.kind))
             {
                 event.at = now.1.millis();
