@@ -98,10 +98,10 @@ unless(!SOAK && "only with SOAK")("five viewers cost little", async (t) => {
   for (const [name, used] of Object.entries(await cpu())) bar(t, `more CPU of ${name}, %`, used - without[name], name === "n1" ? 1 : 0.5);
 });
 
-test("a hot channel is listed with its reason, and shows where its time goes", async (t) => {
+test("a hot channel that reaches no mark is listed without a reason, and shows where its time goes", async (t) => {
   await startLoad();
   const page = await dashboard(t);
-  await reads(page, ".two tbody tr:first-child", /match-ticker app-id[\d.]+30[\d,]+[\d.]+ m?s(many \w+|slow|busy)/);
+  await reads(page, ".two tbody tr:first-child", /match-ticker app-id[\d.]+30[\d,]+[\d.]+ m?s$/);
   for (const name of ["Connections", "Publications a second", "Deliveries a second"]) {
     await reads(page, ".figures > div", new RegExp(`^${name}[1-9].*0[\\d.]+ (s|min) agonow$`));
   }

@@ -13,14 +13,14 @@ use std::sync::Arc;
 
 use axum::extract::{Request, State};
 use axum::http::header::{AUTHORIZATION, HOST, ORIGIN, WWW_AUTHENTICATE};
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Json, Response};
 use dunlin_config::content_token::ContentToken;
 use dunlin_config::host_name::HostName;
 use dunlin_config::tokens::{Holder, Refusal, Scope};
 use gateway::rebinding::is_rebindable;
-use proto::channel::{Alphabet, ChannelKey, ChannelName};
+use proto::channel::{Alphabet, ChannelKey, ChannelKind, ChannelName};
 use proto::console::hidden_name;
 use proto::id::AppId;
 use serde_json::json;
@@ -121,7 +121,7 @@ pub(super) async fn guard(
 ) -> Response {
     match admin.admit(request.headers(), scope) {
         Ok(holder) => {
-            let may_read = holder.may(Scope::ContentRead) || !asks_for_user(request.uri().query());
+            let may_read = holder.may(Scope::ContentRead) || !asks_for_user(request.uri());
             if let Err(refusal) = admin.check_content(may_read, "a channel that names a user") {
                 return ErrorResponse::from(refusal).into_response();
             }
@@ -143,13 +143,18 @@ pub(super) fn names_user(app: &AppId, name: &str) -> bool {
     hidden_channel(app, name).is_some()
 }
 
-/// Whether a query is about such a channel. Any answer about it shows whether the user is online.
-fn asks_for_user(query: Option<&str>) -> bool {
-    let pairs = || form_urlencoded::parse(query.unwrap_or_default().as_bytes());
+/// Whether a request is about such a channel. Those who know a user's id may see the gateways at which
+/// that user is signed in: the dashboard shows them, and offers to disconnect the user.
+fn asks_for_user(uri: &Uri) -> bool {
+    let pairs = || form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes());
+    let is_sign_in = |name: &str| {
+        uri.path() == "/admin/inspect/channel" && ChannelKind::of(name) == ChannelKind::User
+    };
     let apps = pairs().filter(|(key, _)| key == "app");
     let mut apps = apps.filter_map(|(_, app)| app.parse().ok());
     apps.any(|app| {
-        pairs().any(|(key, name)| matches!(&*key, "name" | "channel") && names_user(&app, &name))
+        let mut names = pairs().filter(|(key, _)| matches!(&**key, "name" | "channel"));
+        names.any(|(_, name)| names_user(&app, &name) && !is_sign_in(&name))
     })
 }
 

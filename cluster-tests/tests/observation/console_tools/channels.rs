@@ -240,7 +240,14 @@ async fn hides_users_in_names(site: &Site) -> Result<()> {
         let line = format!("inspect {question} room:d#ann,bob --app chat");
         viewer.fails(&line, 69, "content:read").await?;
     }
-    Ok(())
+    // The dashboard shows where a user is signed in.
+    let own = "#server-to-user-ann --app chat";
+    viewer
+        .prints(&format!("inspect channel {own}"), &["shard"])
+        .await?;
+    viewer
+        .fails(&format!("inspect history {own}"), 69, "content:read")
+        .await
 }
 
 async fn refuses_bad_requests(operator: &Console) -> Result<()> {

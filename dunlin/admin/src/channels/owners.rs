@@ -113,7 +113,6 @@ impl<'a> Owners<'a> {
             channels,
             next,
             complete,
-            hides_users,
         })
     }
 

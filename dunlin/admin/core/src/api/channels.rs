@@ -26,9 +26,6 @@ pub struct ChannelList {
     pub next: Option<String>,
     /// False while an owner that has just changed may lack channels.
     pub complete: bool,
-    /// Whether channels whose names contain users are left out, for lack of the scope `content:read`.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub hides_users: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -56,6 +56,12 @@ struct Pages {
     at: AdminTarget,
 }
 
+/// The answer of `/admin/whoami`.
+#[derive(Debug, serde::Deserialize)]
+struct Holder {
+    scopes: Vec<String>,
+}
+
 impl Pages {
     /// Requests pages up to the limit. `cursor` is the parameter that continues a page, `state`
     /// returns the rows so far and its value, and `append` adds a page.
@@ -102,7 +108,8 @@ pub(super) fn list(ListOptions { prefix, app, pages }: &ListOptions) -> Result<(
         table.row([&channel.name, &users, &word(&channel.subscribers)]);
     }
     note_unless_complete(found.complete);
-    if found.hides_users {
+    let holder: Holder = Route::new("whoami").get(&pages.at)?;
+    if !holder.scopes.iter().any(|scope| scope == "content:read") {
         note("without the scope content:read, channels whose names contain users are left out");
     }
     show(&pages.at, &found, |_| {
