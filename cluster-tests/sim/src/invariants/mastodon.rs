@@ -10,7 +10,7 @@ use crate::clock::Moment;
 use crate::coverage::Case;
 use crate::faults::{Fault, Harm};
 use crate::instance::{Account, Post, Timeline};
-use crate::trace::{Connection, Fact, MastodonFact, Trace};
+use crate::trace::{Connection, Fact, MastodonFact, Process, Trace};
 
 /// A stream receives its events in the order of Rails.
 pub fn events_in_order(trace: &Trace) -> Verdict {
@@ -118,8 +118,24 @@ pub fn moves_lose_no_event(trace: &Trace) -> Verdict {
         Case::OwnerConfirmed,
         Case::ShardMoved,
     ];
+    let mut served = BTreeSet::new();
     for (entry, fact) in trace.facts() {
         match *fact {
+            Fact::Serves {
+                node,
+                shard,
+                begins,
+            } => match begins {
+                true => _ = served.insert((node, shard)),
+                false => _ = served.remove(&(node, shard)),
+            },
+            Fact::Ended {
+                process: Process::Node(ended),
+            } => served.retain(|(node, _)| *node != ended),
+            // The drain limit ends an owner. The leader may still decide the moves that it had planned.
+            Fact::Ends(Fault::Restart(late)) if served.iter().any(|(node, _)| *node == late) => {
+                break;
+            }
             Fact::Begins(Fault::RedisCut(_)) => break,
             Fact::Row { change, .. } if !PLANNED.contains(&change) => break,
             Fact::Begins(fault)

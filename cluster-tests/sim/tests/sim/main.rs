@@ -10,6 +10,8 @@ mod mistakes;
 mod power_cuts;
 mod search;
 
+use std::sync::Mutex;
+
 use simulation::scenario::{Constraints, Scenario};
 use simulation::sweep::{Sweep, saved, sweep};
 use simulation::trace::{Claim, Fact};
@@ -58,26 +60,25 @@ fn further_seeds_break_no_promise_and_all_together_reach_every_case() {
     );
 }
 
+/// In rounds, so that the seeds that run do not depend on the speed of threads.
 #[test]
 fn each_saved_scenario_reaches_its_case_and_keeps_the_promises() {
-    for (path, scenario) in saved().unwrap() {
-        let case = scenario
-            .reaches
-            .unwrap_or_else(|| panic!("{} names no case", path.display()));
-        let with_seed = |more| Scenario {
-            seed: scenario.seed + more,
-            ..scenario.clone()
-        };
-        let swept = sweep((0..RESEEDS).map(with_seed), |_, judgement| {
-            judgement.coverage.count(case) > 0
-        });
-        assert_none_failed(&swept);
-        assert!(
-            swept.coverage.count(case) > 0,
-            "{} does not reach {case:?}",
-            path.display()
-        );
+    let mut left = saved().unwrap();
+    for _ in 0..RESEEDS {
+        let reaching = Mutex::new(Vec::new());
+        let scenarios = left.iter().map(|(_, scenario)| scenario.clone());
+        assert_none_failed(&sweep(scenarios, |scenario, judgement| {
+            if (scenario.reaches).is_some_and(|case| judgement.coverage.count(case) > 0) {
+                reaching.lock().unwrap().push(scenario.to_string());
+            }
+            false
+        }));
+        let reaching = reaching.into_inner().unwrap();
+        left.retain(|(_, scenario)| !reaching.contains(&scenario.to_string()));
+        left.iter_mut().for_each(|(_, scenario)| scenario.seed += 1);
     }
+    let paths = Vec::from_iter(left.into_iter().map(|(path, _)| path));
+    assert!(paths.is_empty(), "{paths:?} name or reach no case");
 }
 
 #[test]
