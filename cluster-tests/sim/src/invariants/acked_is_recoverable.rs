@@ -13,7 +13,7 @@ use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use proto::namespace::HistoryLimits;
-use proto::position::{Gap, GapReason, Position};
+use proto::position::{Epoch, Gap, GapReason, Offset, Position};
 
 use super::{Verdict, broken};
 use crate::clock::Moment;
@@ -34,6 +34,7 @@ pub fn check(trace: &Trace) -> Verdict {
     let mut acknowledged: HashMap<(Channel, Position), (Order, usize)> = HashMap::new();
     let mut positions = Positions::new();
     let mut placed_at: HashMap<Position, Moment> = HashMap::new();
+    let mut heads: HashMap<Epoch, Offset> = HashMap::new();
     let mut cleared = HashMap::new();
     // The subscriptions with a cursor for a closed history. Their first gap is the refusal.
     let mut forbidden = HashSet::new();
@@ -48,6 +49,7 @@ pub fn check(trace: &Trace) -> Verdict {
             } => {
                 placed.insert(*order, (*channel, entry));
                 placed_at.insert(*position, trace.aging_since(entry));
+                heads.insert(position.epoch, position.offset);
             }
             Fact::PublishRequested {
                 order,
@@ -98,11 +100,12 @@ pub fn check(trace: &Trace) -> Verdict {
                         trace.rules.of(*channel).kept_by_all(),
                         placed_at.get(&missed).copied(),
                     );
-                    let has_expired = |made: Option<Moment>| {
-                        made.is_some() && !is_kept(&limits, *at, gap, made, now)
-                    };
+                    // The gap ends at the gateway's position, which can be behind the owner's.
+                    let head = heads.get(&at.epoch).copied().unwrap_or(Offset::ZERO);
+                    let is_kept = |made| is_kept(&limits, *at, gap, head, made, now);
+                    let has_expired = |made: Option<Moment>| made.is_some() && !is_kept(made);
                     let joined = trace.joined_after(*at).filter(|_| gap.latest == *at);
-                    is_kept(&limits, *at, gap, missed_at, now)
+                    is_kept(missed_at)
                         && !(cleared.get(&at.epoch) >= Some(&at.offset)
                             && trace.count(Case::ExcusedCleared))
                         && !(has_expired(joined) && trace.count(Case::ExcusedExpiredJoin))
@@ -121,19 +124,20 @@ pub fn check(trace: &Trace) -> Verdict {
     Ok(())
 }
 
-/// Whether the owner must still have the publications after `at`, although `gap` says
-/// that they have left the history.
+/// Whether the owner, whose last publication is at `head`, must still have those after `at`,
+/// although `gap` says that they have left the history.
 fn is_kept(
     limits: &HistoryLimits,
     at: Position,
     gap: &Gap,
+    head: Offset,
     missed_at: Option<Moment>,
     now: Moment,
 ) -> bool {
     if gap.reason != GapReason::Expired || gap.latest.epoch != at.epoch {
         return false;
     }
-    let missed = gap.latest.offset.0.saturating_sub(at.offset.0);
+    let missed = head.max(gap.latest.offset).0.saturating_sub(at.offset.0);
     let is_young = missed_at.is_some_and(|missed_at| {
         now.since(missed_at) + HELD < limits.age * (100 - CLOCKS_PERCENT) / 100
     });
@@ -231,14 +235,16 @@ mod tests {
     #[test]
     fn a_needless_gap_is_noticed() {
         let begin = [subscribed(), attached(1, 0)];
-        let many = |count: u32| {
+        let many = |count: u32, latest: u32| {
             let published = (1..=count).map(|n| published(1, u64::from(n), n));
-            let gap = [gap(1, u64::from(count)), Fact::Settled];
+            let gap = [gap(1, u64::from(latest)), Fact::Settled];
             check(&Trace::of(begin.into_iter().chain(published).chain(gap)))
         };
         let limit = HistoryLimits::default().publications;
-        assert_eq!(many(limit + 1), Ok(()));
-        assert_eq!(many(limit).unwrap_err().entry, limit as usize + 2);
+        assert_eq!(many(limit + 1, limit + 1), Ok(()));
+        assert_eq!(many(limit + 1, limit), Ok(()));
+        assert_eq!(many(limit, limit).unwrap_err().entry, limit as usize + 2);
+        assert_eq!(many(limit, 1).unwrap_err().entry, limit as usize + 2);
         let aged = [
             (0, subscribed()),
             (1, attached(1, 0)),
