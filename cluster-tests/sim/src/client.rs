@@ -3,6 +3,7 @@
 
 mod apps;
 mod centrifuge;
+pub mod crowd;
 mod event_stream;
 mod mastodon;
 mod pusher;

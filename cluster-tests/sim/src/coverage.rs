@@ -72,6 +72,12 @@ pub enum Case {
     RevocableRequest,
     RevocationAnswered,
     RevocationFailed,
+    /// A client of a crowd has resumed, and received the whole history.
+    CrowdResumed,
+    /// Another one has rewound through it.
+    CrowdRewound,
+    /// A request has had to be served while a crowd was there.
+    ServiceBesideCrowd,
     GapExpired,
     GapNewEpoch,
     GapAhead,

@@ -1,5 +1,6 @@
 //! The faults of a run, and the actions of its operators.
 
+use proto::format::Format;
 use serde::{Deserialize, Serialize};
 use strum::{IntoStaticStr, VariantNames};
 
@@ -144,6 +145,13 @@ pub enum Fault {
     GatewayDrain(u8),
     /// The app of the clients of a gateway does not count subscribers.
     CountsOff(u8),
+    /// Another app fills the histories of its channels. Then all its clients come at once, and want them.
+    Crowd {
+        /// Where they connect.
+        gateway: u8,
+        /// The number of histories.
+        channels: u8,
+    },
 }
 
 /// A fault with its beginning and end.
@@ -182,6 +190,7 @@ impl Fault {
             | Self::Pin(..)
             | Self::Move(..)
             | Self::CountsOff(_)
+            | Self::Crowd { .. }
             | Self::AppChange => Harm::None,
             Self::BusCut { process, .. }
             | Self::LineLoss(process, _)
@@ -258,6 +267,12 @@ impl Fault {
                 keeps_disk: false, ..
             }
             | Self::Removal(_) => (scenario.nodes > 2, "three nodes"),
+            Self::Crowd { gateway, .. } => (
+                gateway < scenario.gateways
+                    && scenario.format >= Format::Four
+                    && scenario.budgets_mib.is_empty(),
+                "that gateway, format 4, and no budgets",
+            ),
             Self::Flood => (!scenario.budgets_mib.is_empty(), "budgets"),
             _ => (true, ""),
         };

@@ -1,6 +1,7 @@
 //! A gateway: discovery, the edge and the workers, driven as `gateway/src/mesh.rs` and its
 //! seeker drive them.
 
+mod crowding;
 mod database;
 mod filter;
 mod queries;
@@ -40,6 +41,7 @@ use super::network::Subject;
 use super::trace::{Answer, Connection, Fact, Order, Trace};
 use super::worker::{Operation, Worker};
 use super::workload::Place;
+pub use crowding::CrowdInput;
 pub use queries::Query;
 pub use revoking::RevocableInput;
 use serving::Serving;
@@ -123,6 +125,8 @@ pub enum ClientInput {
     Clear(ChannelKey),
     /// The backend or a client of the app that revokes tokens acts.
     Revocable(RevocableInput),
+    /// A crowd or its backend acts.
+    Crowd(CrowdInput),
 }
 
 /// What a client does with its connection.
@@ -518,6 +522,7 @@ impl Gateway {
                     serving.statements.ask(self.mistake, &mut request);
                     mistakes::asked(self.mistake, &mut request);
                     serving.first_joins.ask(self.mistake, &mut request);
+                    serving.last_read.ask(self.mistake, &node, &request);
                     out.needs_format_2 |= matches!(&request, Request::Publish(publish) if !publish.content.format().is_one());
                     let lost = self.leaves_lost && matches!(request, Request::Leave(_));
                     if !lost && mistakes::asks(self.mistake, &request) {
@@ -529,11 +534,13 @@ impl Gateway {
                 }
                 Effect::PublishReply(answer) => serving.published(now, answer, out),
                 Effect::QueryReply { ticket, result } => serving.queried(now, ticket, result, out),
-                Effect::Beat(beat) => out.send(
-                    Address::GatewayBeats,
-                    &serving.edge,
-                    &Message::GatewayBeat(beat),
-                ),
+                Effect::Beat(beat) => {
+                    let beat = Message::GatewayBeat(beat);
+                    out.send(Address::GatewayBeats, &serving.edge, &beat);
+                    if let Some((node, request)) = serving.last_read.0.clone() {
+                        requests.entry(node).or_default().push(request);
+                    }
+                }
                 Effect::Digests(owner, mut beat) => {
                     mistakes::beat(self.mistake, &mut beat);
                     out.send(

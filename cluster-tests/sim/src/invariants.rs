@@ -8,6 +8,7 @@ pub mod cleared_stays_cleared;
 pub mod connections_converge;
 pub mod contiguous_offsets;
 pub mod counts_converge;
+pub mod crowds;
 pub mod exactly_once;
 pub mod format_1_until_finished;
 pub mod hung_disk_is_replaced;
@@ -81,6 +82,8 @@ pub const ALL: &[(&str, Check)] = &[
     ("bounded_queues", bounded_queues::check),
     ("survives_a_zone", survives_a_zone::check),
     ("served_during_fault", served_during_fault::check),
+    ("small_app_is_served", crowds::small_app_is_served),
+    ("calm_returns", crowds::calm_returns),
     ("status_sees_failures", status::status_sees_failures),
     ("status_sees_losses", status::status_sees_losses),
     ("verdicts_are_true", verdicts_are_true::check),

@@ -14,7 +14,7 @@
 //! errors ([`clock`]) and the actions of clients ([`workload`]). [`node`] and [`gateway`] drive the
 //! cores as the shells do, with encoded messages. A [`client`] speaks Pusher or Centrifuge, reads an
 //! event stream, or reads the Mastodon [`instance`], whose events come from a model of Redis. A
-//! second app revokes the tokens of its [visitors](client::visitor).
+//! second app revokes the tokens of its [visitors](client::visitor), and a third has a [crowd](client::crowd).
 //! Everything that happens is recorded as facts ([`trace`]), which [`crate::invariants`]
 //! check after the run.
 //!

@@ -210,9 +210,18 @@ pub enum Mistake {
     StandingsNotWritten,
     /// Workers do not report that they have applied the standings.
     AppliedNotReported,
+    /// Each repetition of a join or a query brings its whole answer.
+    SizeNotAsked,
+    /// A gateway goes on repeating a large read, although it has the answer.
+    ReadRepeated,
 }
 
 impl Mistake {
+    /// Whether only a world with a crowd can reveal it.
+    pub fn concerns_crowds(self) -> bool {
+        matches!(self, Self::SizeNotAsked | Self::ReadRepeated)
+    }
+
     /// Whether only a world with revocations can reveal it.
     pub fn concerns_standings(self) -> bool {
         matches!(
@@ -526,11 +535,30 @@ pub fn asks(mistake: Option<Mistake>, request: &Request) -> bool {
 
 /// Changes a request of a gateway.
 pub fn asked(mistake: Option<Mistake>, request: &mut Request) {
-    if mistake == Some(Mistake::JoinFromNow)
-        && let Request::Join(join) = request
-        && let Since::Cursor(_) = join.since
-    {
-        join.since = Since::Now;
+    match (mistake, request) {
+        (Some(Mistake::JoinFromNow), Request::Join(join))
+            if matches!(join.since, Since::Cursor(_)) =>
+        {
+            join.since = Since::Now;
+        }
+        (Some(Mistake::SizeNotAsked), Request::Join(join)) => join.bytes_max = None,
+        (Some(Mistake::SizeNotAsked), Request::Query(query)) => query.bytes_max = None,
+        _ => {}
+    }
+}
+
+/// The request that [`Mistake::ReadRepeated`] sends with each beat.
+#[derive(Debug, Default)]
+pub struct LastRead(pub Option<(NodeId, Request)>);
+
+impl LastRead {
+    /// A request is sent to a node.
+    pub fn ask(&mut self, mistake: Option<Mistake>, node: &NodeId, request: &Request) {
+        if mistake == Some(Mistake::ReadRepeated)
+            && matches!(request, Request::Query(query) if query.bytes_max > Some(100_000))
+        {
+            self.0 = Some((node.clone(), request.clone()));
+        }
     }
 }
 

@@ -3,7 +3,7 @@
 //!
 //! The bus keeps the order of messages from one process to one subject, as NATS does,
 //! unless a fault changes that. The bus is a process itself: a restart loses all messages
-//! on their way.
+//! on their way. Its connection to each gateway can have a limited rate, which all subjects share.
 
 use std::time::Duration;
 
@@ -80,6 +80,10 @@ pub struct Network {
     pub bus_is_up: bool,
     /// The number of restarts of the bus.
     pub bus_life: u32,
+    /// The rate of the bus to each gateway, in kB per second.
+    bus_kb_per_s: Option<u64>,
+    /// By process: when the bus has sent all that it has for it.
+    sent_until: Vec<Moment>,
     /// When the last message of each (sender, receiver, subject) arrives.
     lanes: Vec<Moment>,
     /// By (from, to): whether messages between these nodes are lost.
@@ -137,6 +141,8 @@ impl Network {
             lines: vec![Line::default(); processes],
             bus_is_up: true,
             bus_life: 0,
+            bus_kb_per_s: scenario.bus_kb_per_s,
+            sent_until: vec![Moment(0); processes],
             lanes: vec![Moment(0); processes * processes * SUBJECTS],
             cuts: vec![false; nodes * nodes],
             peer_loss: 0,
@@ -161,6 +167,17 @@ impl Network {
     pub fn leaves(&mut self, from: Process) -> bool {
         let line = self.lines[self.index(from)];
         self.bus_is_up && !line.cut_out && !self.random.chance(line.loss)
+    }
+
+    /// When the bus has sent a message of this length, behind all earlier ones for its receiver.
+    pub fn carry(&mut self, now: Moment, to: Process, bytes: usize) -> Moment {
+        let (Process::Gateway(_), Some(kb_per_s)) = (to, self.bus_kb_per_s) else {
+            return now;
+        };
+        let at = self.index(to);
+        let transfer = Duration::from_micros(bytes as u64 * 1_000 / kb_per_s);
+        self.sent_until[at] = self.sent_until[at].max(now) + transfer;
+        self.sent_until[at]
     }
 
     /// When a message on the bus arrives: never, once or twice.

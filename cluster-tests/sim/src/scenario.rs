@@ -58,6 +58,9 @@ pub struct Scenario {
     pub budgets_mib: Vec<usize>,
     /// The paths between nodes that are worse than a local network.
     pub paths: Vec<Path>,
+    /// The rate of the bus to each gateway. `None`: unlimited.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bus_kb_per_s: Option<u64>,
     /// The numbers of the clients. A client's number and the features determine its protocol.
     pub clients: Vec<u8>,
     /// The mean time between publishes.
@@ -100,6 +103,12 @@ impl Scenario {
         self.rules.has(Ack::Disk)
             || self.features.has(Feature::Webhooks)
             || self.features.has(Feature::Revocation)
+    }
+
+    /// Whether a crowd comes.
+    pub fn has_crowd(&self) -> bool {
+        let mut windows = self.faults.iter();
+        windows.any(|window| matches!(window.fault, Fault::Crowd { .. }))
     }
 
     /// Whether a fault happens again and again.
@@ -154,6 +163,10 @@ impl Scenario {
         require(
             self.clients.iter().all(|client| *client < CLIENTS_MAX),
             "clients have the numbers 0 to 7",
+        )?;
+        require(
+            self.bus_kb_per_s != Some(0),
+            "bus_kb_per_s must be at least 1",
         )?;
         require(
             self.publish_every_ms > 0,

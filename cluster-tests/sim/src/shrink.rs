@@ -109,7 +109,8 @@ fn fewer_parts(scenario: &Scenario) -> Vec<Scenario> {
     });
     let clients = (0..scenario.clients.len())
         .map(|index| changed(scenario, |scenario| _ = scenario.clients.remove(index)));
-    let changes: [fn(&mut Scenario); 8] = [
+    let changes: [fn(&mut Scenario); 9] = [
+        |scenario| scenario.bus_kb_per_s = None,
         |scenario| scenario.tables = crate::rules::Tables::Equal,
         |scenario| scenario.paths.clear(),
         |scenario| scenario.budgets_mib.clear(),

@@ -1,5 +1,6 @@
 //! A worker of a gateway: the real one, with clients in memory.
 
+mod crowding;
 mod operating;
 mod verifying;
 mod visiting;
@@ -29,6 +30,7 @@ use proto::position::{Offset, Position};
 use proto::rules::RuleBook;
 use proto::time::{Timestamp, UnixTime};
 
+use super::client::crowd::{self, Guest};
 use super::client::visitor::Visitor;
 use super::client::{self, Client, Command, Handshake, Peer, Socket, Tokens};
 use super::features::Feature;
@@ -86,6 +88,7 @@ pub struct Worker {
     mistake: Option<Mistake>,
     clients: Vec<Client>,
     visitors: Vec<Visitor>,
+    guests: Vec<Guest>,
     inputs: VecDeque<Input>,
     effects: Vec<Effect>,
     ticked_at: Timestamp,
@@ -130,6 +133,7 @@ impl Worker {
             is_leaving: false,
             clients: Vec::new(),
             visitors: Vec::new(),
+            guests: Vec::new(),
             lookups: Vec::new(),
             stream_changes: Vec::new(),
             inputs: VecDeque::new(),
@@ -355,6 +359,7 @@ impl Worker {
                 has_input |= self.read(now, at, trace);
             }
             self.visitors.iter().for_each(|visitor| visitor.read(trace));
+            self.guests.iter_mut().for_each(Guest::read);
             has_input |= self.perform(now, trace);
             if !has_input {
                 return;
@@ -382,7 +387,7 @@ impl Worker {
                 Effect::Count(worker::Count::Panicked) => {
                     panic!("a session or an encoder has panicked")
                 }
-                Effect::Count(worker::Count::ResumedWithGap(key, reason)) => {
+                Effect::Count(worker::Count::ResumedWithGap(key, reason)) if !crowd::owns(&key) => {
                     self.resume_gaps.push((key, reason))
                 }
                 // The worker holds what arrives meanwhile, as a full socket would.

@@ -4,6 +4,7 @@
 
 mod agreeing;
 mod clients;
+mod crowding;
 mod explaining;
 mod faults;
 mod history;
@@ -128,6 +129,8 @@ enum Event {
     Revocable,
     /// That backend has received an answer.
     Revoked,
+    /// The crowd of this fault takes this step.
+    Crowd(usize, u8),
     /// An operator tries again to remove a node.
     Remove(usize),
     Status,
@@ -243,6 +246,8 @@ struct Slot {
     woken: [bool; gateway::WORKERS],
     /// The greatest length of each queue.
     most: [usize; 3],
+    /// What the bus has brought since the last sample.
+    received_bytes: usize,
     /// For a node: the id of its data directory, the number of applied log entries, and
     /// whether it applies more.
     raft_id: RaftId,
@@ -272,6 +277,7 @@ impl Slot {
             pause: None,
             woken: [false; gateway::WORKERS],
             most: [0; 3],
+            received_bytes: 0,
             raft_id,
             applied: 0,
             lags: false,
@@ -600,6 +606,7 @@ impl World {
                 bytes,
             } => {
                 if self.network.enters(self.slots[to].process, bus) {
+                    self.slots[to].received_bytes += bytes.len();
                     self.arrive(to, subject, bytes);
                 }
             }
@@ -644,11 +651,13 @@ impl World {
             Event::Again(first) => self.publish_again(first),
             Event::Begin(window) => self.fault(window, true),
             Event::End(window) => self.fault(window, false),
+            Event::Crowd(window, step) => self.move_crowd(window, step),
             Event::Remove(window) => self.remove(window),
             Event::Status => {
                 self.schedule(self.now + STATUS, Event::Status);
                 self.ask_status();
                 self.ask_console();
+                self.sample_bus();
             }
             Event::Sample => self.sample(),
             Event::Heal => {

@@ -22,7 +22,7 @@ use proto::rules::RuleBook;
 use proto::standing::Revocation;
 use proto::time::{Timestamp, UnixTime};
 
-use crate::client::visitor;
+use crate::client::{crowd, visitor};
 use crate::mistakes::Mistake;
 use crate::trace::{Call, Fact, HistoryFact, Page, RevocationFact, Trace};
 use crate::workload::{channel_of, order_of};
@@ -141,7 +141,7 @@ impl Queries {
 }
 
 fn record(read: &Read, page: &HistoryPage, requested_at: usize, facts: &mut Vec<Fact>) {
-    if visitor::owns(&read.key) {
+    if visitor::owns(&read.key) || crowd::owns(&read.key) {
         return;
     }
     let channel = channel_of(&read.key);

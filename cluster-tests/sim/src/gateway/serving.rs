@@ -20,6 +20,7 @@ use proto::position::Position;
 use proto::rules::RuleBook;
 use proto::time::Timestamp;
 
+use super::crowding::Stories;
 use super::database::Database;
 use super::filter::{Filter, Item};
 use super::queries::{Queries, Query};
@@ -28,9 +29,9 @@ use super::revoking::Revoking;
 use super::vitals::Vitals;
 use super::{Action, ClientInput, Outgoing, PublishRequest, WORKERS};
 use crate::Setup;
-use crate::client::visitor;
+use crate::client::{crowd, visitor};
 use crate::coverage::Case;
-use crate::mistakes::{FirstJoins, Mistake, Statements, UnansweredPublishes, Windows};
+use crate::mistakes::{FirstJoins, LastRead, Mistake, Statements, UnansweredPublishes, Windows};
 use crate::payloads;
 use crate::trace::{Answer, Channel, Fact, HistoryFact, MastodonFact, Trace};
 use crate::worker::Worker;
@@ -55,6 +56,7 @@ pub(super) struct Serving {
     pub(super) workers: Vec<Worker>,
     pub(super) queries: Queries,
     pub(super) revoking: Revoking,
+    pub(super) stories: Stories,
     pub(super) tickets: u64,
     /// The unanswered requests to clear a history.
     clears: HashMap<Ticket, Channel>,
@@ -67,6 +69,8 @@ pub(super) struct Serving {
     pub(super) unanswered: UnansweredPublishes,
     /// For [`Mistake::RestatedFromNow`].
     pub(super) first_joins: FirstJoins,
+    /// For [`Mistake::ReadRepeated`].
+    pub(super) last_read: LastRead,
     /// For mistakes with members.
     pub(super) statements: Statements,
 }
@@ -102,6 +106,7 @@ impl Serving {
             me,
             number,
             queries: Queries::default(),
+            stories: Stories::default(),
             tickets: 0,
             clears: HashMap::new(),
             orders: HashMap::new(),
@@ -109,6 +114,7 @@ impl Serving {
             windows: Windows::default(),
             unanswered: UnansweredPublishes::default(),
             first_joins: FirstJoins::default(),
+            last_read: LastRead::default(),
             statements: Statements::default(),
         }
     }
@@ -149,6 +155,7 @@ impl Serving {
             ClientInput::Revocable(input) => {
                 self.submit_revocable(now, (ticket, input), trace, out)?
             }
+            ClientInput::Crowd(input) => self.submit_crowd(now, (ticket, input), trace, out)?,
         };
         self.tickets += 1;
         Some(Input::Publish { ticket, order })
@@ -165,6 +172,7 @@ impl Serving {
         let is_alone =
             self.requiring.remove(&ticket) && result.is_ok_and(|accepted| accepted.copies < 2);
         let result = result.map(|accepted| accepted.position);
+        self.stories.published(ticket, result.ok());
         if let Some(request) = self.orders.remove(&ticket) {
             out.facts.extend(is_alone.then_some(Fact::OneCopy {
                 order: request.order,
@@ -275,6 +283,7 @@ impl Serving {
         record_arrivals(&key, &step, out);
         if let Step::Gap { gap, kept, .. } = &step
             && !visitor::owns(&key)
+            && !crowd::owns(&key)
         {
             let is_ahead = kept
                 .as_ref()

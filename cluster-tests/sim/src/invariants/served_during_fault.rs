@@ -9,6 +9,8 @@ use proto::error::ErrorCode;
 
 use super::{Verdict, broken};
 use crate::clock::Moment;
+use crate::coverage::Case;
+use crate::faults::Fault;
 use crate::trace::{Answer, Channel, Connection, Fact, Order, Trace};
 
 /// The time for the acknowledgement and all deliveries.
@@ -75,6 +77,12 @@ impl Readers {
 }
 
 pub fn check(trace: &Trace) -> Verdict {
+    check_requests(trace, false)
+}
+
+/// Checks either the requests that come while a crowd is there, or the others.
+pub(super) fn check_requests(trace: &Trace, beside_crowd: bool) -> Verdict {
+    let mut has_crowd = false;
     let (mut readers, mut open, mut last_channel) =
         (Readers::default(), VecDeque::<Request>::new(), 0);
     // A repeated request may have been delivered long ago.
@@ -103,11 +111,17 @@ pub fn check(trace: &Trace) -> Verdict {
         }
         readers.see(fact);
         match *fact {
+            Fact::Begins(Fault::Crowd { .. }) => has_crowd = true,
+            Fact::Ends(Fault::Crowd { .. }) => has_crowd = false,
+            Fact::Unprotected { .. } | Fact::MustServe { .. } if has_crowd != beside_crowd => {}
             Fact::Unprotected { .. } => return broken(entry, fact.to_string()),
             Fact::PublishRequested {
                 channel, repeats, ..
             } => (last_channel, is_new) = (channel, repeats.is_none()),
             Fact::MustServe { order, gateways } => {
+                if beside_crowd {
+                    trace.count(Case::ServiceBesideCrowd);
+                }
                 let healthy = readers
                     .of(last_channel)
                     .filter(|(_, gateway)| is_new && gateways >> gateway & 1 == 1);

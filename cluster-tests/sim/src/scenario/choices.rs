@@ -45,6 +45,16 @@ pub const IMPOSSIBLE: &[(&[&str], &[&str], &str)] = &[
         &["Flood"],
         "the memory of the simulation would have no limit",
     ),
+    (
+        &["Crowd"],
+        &["format=1", "format=3", "Upgrade"],
+        "before format 4, each repetition brings its whole answer",
+    ),
+    (
+        &["Crowd"],
+        &["budgets=true", "Flood"],
+        "with these budgets a crowd is a flood",
+    ),
     (&["Mastodon=false"], &["RedisCut"], "there is no Redis"),
     (
         &["log=none"],
@@ -97,6 +107,7 @@ impl Scenario {
                 "bandwidth={}",
                 self.paths.iter().any(|path| path.kb_per_s.is_some())
             ),
+            format!("bus={:?}", self.bus_kb_per_s),
             format!("log={log}"),
         ]);
         choices.extend(

@@ -1,12 +1,15 @@
 //! Draws a scenario. Each choice has a draw of its own, so every pair of choices occurs. Some worlds
 //! have few features and kinds of faults, and many faults of each kind: this is *swarm testing*.
 
+use std::time::Duration;
+
 use proto::format::Format;
 use strum::VariantArray;
 
 use super::kinds::{self, Kind};
 use super::{CLIENTS_MAX, Path, Replacement, SHARDS_MAX, Scenario};
 use crate::clock::Moment;
+use crate::faults::{Fault, Window};
 use crate::features::Feature;
 use crate::mistakes::Mistake;
 use crate::random::Random;
@@ -56,6 +59,7 @@ impl Scenario {
             tables: Tables::Equal,
             budgets_mib: draw_budgets(&mut random.fork(), nodes, constraints),
             paths: draw_paths(&mut random.fork(), nodes),
+            bus_kb_per_s: None,
             clients: (0..random.between(3, u64::from(CLIENTS_MAX) + 1) as u8).collect(),
             publish_every_ms: random.between(20, 200),
             faults_end: FAULTS_END,
@@ -75,8 +79,26 @@ impl Scenario {
             use Tables::{AtGateways, AtNodes, Equal};
             scenario.tables = *random.pick(&[Equal, Equal, AtNodes, AtNodes, AtGateways]);
         }
+        // They make runs longer, and reveal only their own mistakes.
+        if constraints.mistake.is_none_or(Mistake::concerns_crowds) {
+            scenario.bus_kb_per_s = *random.pick(&[None, Some(12_500), Some(1_000), Some(1_000)]);
+            let crowd = draw_crowd(&mut random.fork(), &scenario);
+            scenario.faults.extend(crowd);
+            scenario.faults.sort_by_key(|window| window.from);
+        }
         scenario
     }
+}
+
+/// It comes when the cluster has to serve beside a lasting fault, and may leave before it is served.
+fn draw_crowd(random: &mut Random, scenario: &Scenario) -> Option<Window> {
+    let fault = Fault::Crowd {
+        gateway: random.below(scenario.gateways.into()) as u8,
+        channels: *random.pick(&[12, 40]),
+    };
+    let from = Moment::ms(random.between(18_000, 30_000));
+    let to = from + Duration::from_millis(random.between(3_000, 14_000));
+    (random.chance(200) && fault.lacks(scenario).is_none()).then_some(Window { from, to, fault })
 }
 
 fn draw_features(random: &mut Random, constraints: &Constraints) -> Vec<Feature> {

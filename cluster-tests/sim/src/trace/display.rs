@@ -164,6 +164,12 @@ impl fmt::Display for Fact {
                 let state = if *is_intact { "intact" } else { "damaged" };
                 write!(f, "order {order} of channel {channel} arrives {state}")
             }
+            Self::Carried { gateway, bytes } => {
+                write!(
+                    f,
+                    "the bus has brought g{gateway} {bytes} bytes in a second"
+                )
+            }
             Self::Mastodon(fact) => fact.fmt(f),
             Self::Revocation(fact) => write!(f, "revocable app: {fact:?}"),
             Self::History(channel, fact) => write!(f, "history of channel {channel}: {fact:?}"),

@@ -375,6 +375,13 @@ pub enum Fact {
         /// The limit.
         bound: usize,
     },
+    /// In a world with a crowd: what the bus has brought to a gateway in the last second.
+    Carried {
+        /// The gateway.
+        gateway: u8,
+        /// The size of all messages.
+        bytes: usize,
+    },
     /// The memory of a node whose tasks all run.
     Memory {
         /// The node.

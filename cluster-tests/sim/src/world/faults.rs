@@ -118,6 +118,7 @@ impl World {
                 let counts = !begins && self.scenario.features.has(Feature::Counts);
                 self.reconfigure(gateway, Operation::ChangeApp { counts });
             }
+            Fault::Crowd { .. } => self.move_crowd(window, 0),
             Fault::Stall(node, task) => self.stall(usize::from(node), task, begins),
             Fault::BusSplit { second, .. } => self.split_bus(second, begins),
             Fault::BusAway => {

@@ -190,7 +190,8 @@ impl World {
         for at in first.chain(second) {
             let to = self.slots[at].process;
             let way = Way { from, to, subject };
-            for arrival in self.network.arrivals(self.now, way).into_iter().flatten() {
+            let sent_at = self.network.carry(self.now, to, bytes.len());
+            for arrival in self.network.arrivals(sent_at, way).into_iter().flatten() {
                 let bytes = bytes.clone();
                 self.schedule(
                     arrival,

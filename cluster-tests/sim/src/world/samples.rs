@@ -179,14 +179,14 @@ impl World {
         }
     }
 
-    /// A standby receives 16 KiB of a shard per round trip, and a flood leaves shards of megabytes.
+    /// A standby receives 16 KiB of a shard per round trip, and a flood or a crowd leaves large shards.
     fn fills_slowly(&self) -> bool {
         let has_flood = self
             .scenario
             .faults
             .iter()
             .any(|window| window.fault == Fault::Flood);
-        has_flood && !self.scenario.paths.is_empty()
+        (has_flood || self.scenario.has_crowd()) && !self.scenario.paths.is_empty()
     }
 
     pub(super) fn finish(&mut self) {

@@ -94,6 +94,11 @@ fn world(mistake: Mistake, seed: u64) -> Scenario {
                 wakes: true,
             });
         }
+        SizeNotAsked | ReadRepeated => {
+            let (gateway, channels) = (0, 40);
+            scenario.faults = alone(Fault::Crowd { gateway, channels });
+            scenario.bus_kb_per_s = Some(1_000);
+        }
         FormatAssumed => scenario.format = Format::One,
         _ => {}
     }
@@ -587,4 +592,14 @@ fn a_log_without_standings_is_found() {
 #[test]
 fn a_worker_that_confirms_no_standings_is_found() {
     breaks(Mistake::AppliedNotReported, &["revocation_is_answered"]);
+}
+
+#[test]
+fn a_gateway_that_asks_for_large_answers_again_is_found() {
+    breaks(Mistake::SizeNotAsked, &["small_app_is_served"]);
+}
+
+#[test]
+fn a_gateway_that_goes_on_reading_for_a_crowd_that_has_left_is_found() {
+    breaks(Mistake::ReadRepeated, &["calm_returns"]);
 }
