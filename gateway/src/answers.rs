@@ -12,6 +12,7 @@ use futures_util::{StreamExt, stream};
 use proto::id::AppId;
 use tokio::sync::mpsc;
 
+use crate::budget;
 use crate::core::work::Party;
 use crate::work::{NoRoom, Reservation, SharedLedger};
 
@@ -52,35 +53,18 @@ impl AnswerRoom {
         self.reservation.grow(COPIES * bytes).await
     }
 
-    /// Encodes the answer for a client's outbox. It counts there, so a client that does not read cannot
-    /// keep this room from others.
-    pub(crate) async fn encode_for_outbox(
-        self,
-        encode: impl FnOnce() -> Bytes + Send + 'static,
-    ) -> Bytes {
-        compute(self.bytes, encode).await
-    }
-
-    /// Encodes the answer. The bytes count until they are written.
+    /// Encodes the answer. That of a backend keeps its room until it is written. That of a client counts
+    /// for its connection instead, so a client that does not read cannot keep this room from others.
     pub(crate) async fn encode<T: AsRef<[u8]> + Send + 'static>(
         mut self,
         encode: impl FnOnce() -> T + Send + 'static,
     ) -> Bytes {
-        /// Bytes with their reservation.
-        struct Counted<T>(
-            T,
-            #[expect(dead_code, reason = "it is released with the bytes")] Reservation,
-        );
-
-        impl<T: AsRef<[u8]>> AsRef<[u8]> for Counted<T> {
-            fn as_ref(&self) -> &[u8] {
-                self.0.as_ref()
-            }
-        }
-
         let encoded = compute(self.bytes, encode).await;
+        if self.reservation.party() == Party::Clients {
+            return Bytes::from_owner(encoded);
+        }
         self.reservation.finish(encoded.as_ref().len());
-        Bytes::from_owner(Counted(encoded, self.reservation))
+        budget::counted_by(encoded, self.reservation)
     }
 }
 

@@ -12,13 +12,17 @@ use hyper::body::Body as _;
 use proto::error::ErrorCode;
 
 use self::inflate::InflateError;
+use crate::core::work::Party;
+use crate::load::Charge;
 use crate::problem::Problem;
-use crate::work::Reservation;
+use crate::work::{NoRoom, Reservation};
 
 /// How long a client can take to send a body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(15);
 /// A body that is too large is read to its end and dropped, up to this size.
 const DRAINED_MAX: u64 = 32 * 1_024 * 1_024;
+/// The buffers of the HTTP library grow by this much while a body arrives.
+const BUFFER_BYTES: usize = 32 * 1_024;
 
 /// Optional first bytes of UTF-8 without a meaning.
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
@@ -46,7 +50,8 @@ impl RequestBody {
 }
 
 /// Reads a body. `bytes_max` limits both the sent and the decompressed size. The body counts
-/// in `reservation`; it waits for room there.
+/// in `reservation`; it waits for room there. That of a client counts for its connection until it is
+/// complete, so slow clients cannot keep the room from others.
 pub(crate) async fn read_body(
     headers: &HeaderMap,
     body: Body,
@@ -54,11 +59,24 @@ pub(crate) async fn read_body(
     mut reservation: Reservation,
 ) -> Result<RequestBody, Problem> {
     let encoding = Encoding::of(headers).map_err(Problem::closing)?;
-    let sent = read(body, bytes_max, &mut reservation).await?;
-    let unpacked = encoding.unpack(&sent, bytes_max)?;
-    reservation
-        .grow(unpacked.len().saturating_sub(sent.len()))
-        .await?;
+    let of_client = (reservation.party() == Party::Clients).then(Charge::of_request);
+    let sent = match of_client.flatten() {
+        Some(mut charge) => {
+            charge.add(BUFFER_BYTES);
+            let sent = read(body, bytes_max, Room::Connection(&mut charge)).await?;
+            reservation.grow(sent.len()).await?;
+            sent
+        }
+        None => read(body, bytes_max, Room::Ledger(&mut reservation)).await?,
+    };
+    let mut unpacked = encoding.unpack(&sent, bytes_max)?;
+    let more = unpacked.len().saturating_sub(sent.len());
+    if !reservation.try_grow(more) {
+        // Many small requests can wait at once.
+        drop(unpacked);
+        reservation.grow(more).await?;
+        unpacked = encoding.unpack(&sent, bytes_max)?;
+    }
     if [&b"\xff\xfe"[..], b"\xfe\xff"]
         .iter()
         .any(|mark| unpacked.starts_with(mark))
@@ -124,11 +142,23 @@ impl Encoding {
     }
 }
 
-async fn read(
-    body: Body,
-    bytes_max: usize,
-    reservation: &mut Reservation,
-) -> Result<Bytes, Problem> {
+/// Where a body counts while it arrives.
+enum Room<'a> {
+    Ledger(&'a mut Reservation),
+    Connection(&'a mut Charge),
+}
+
+impl Room<'_> {
+    async fn grow(&mut self, bytes: usize) -> Result<(), NoRoom> {
+        match self {
+            Self::Ledger(reservation) => return reservation.grow(bytes).await,
+            Self::Connection(charge) => charge.add(bytes),
+        }
+        Ok(())
+    }
+}
+
+async fn read(body: Body, bytes_max: usize, mut room: Room<'_>) -> Result<Bytes, Problem> {
     let late = |_| {
         let message = format!(
             "the body did not arrive within {} s",
@@ -142,10 +172,10 @@ async fn read(
     }
     let refusal = if announced > bytes_max as u64 {
         too_large(bytes_max)
-    } else if let Err(no_room) = reservation.grow(announced as usize).await {
+    } else if let Err(no_room) = room.grow(announced as usize).await {
         no_room.into()
     } else {
-        let collecting = collect(body, announced as usize, bytes_max, reservation);
+        let collecting = collect(body, announced as usize, bytes_max, room);
         let collected = tokio::time::timeout(BODY_TIMEOUT, collecting).await;
         return collected.map_err(late)?.map_err(Problem::closing);
     };
@@ -156,12 +186,12 @@ async fn read(
     Err(refusal)
 }
 
-/// `announced`: the bytes that `reservation` has already.
+/// `announced`: the bytes that `room` has already.
 async fn collect(
     mut body: Body,
     announced: usize,
     bytes_max: usize,
-    reservation: &mut Reservation,
+    mut room: Room<'_>,
 ) -> Result<Bytes, Problem> {
     let mut all = Vec::new();
     while let Some(frame) = body.frame().await {
@@ -174,13 +204,17 @@ async fn collect(
         if length > bytes_max {
             return Err(too_large(bytes_max));
         }
-        reservation
-            .grow(length.saturating_sub(announced.max(all.len())))
-            .await?;
+        // Without an announced length, the buffer grows by doubling.
+        let counted = announced.max(all.capacity());
+        let capacity = match length > counted {
+            true => length.max(2 * counted).min(bytes_max),
+            false => counted,
+        };
+        room.grow(capacity.saturating_sub(counted)).await?;
         if all.is_empty() && data.len() == announced && body.is_end_stream() {
             return Ok(data);
         }
-        all.reserve(announced.saturating_sub(all.len()));
+        all.reserve_exact(capacity - all.len());
         all.extend_from_slice(&data);
     }
     Ok(all.into())
@@ -202,7 +236,8 @@ mod tests {
     use std::io::Read;
 
     use super::*;
-    use crate::core::work::{Party, Resource};
+    use crate::budget::Budget;
+    use crate::core::work::Resource;
     use crate::work::SharedLedger;
     use axum::http::HeaderValue;
     use flate2::Compression;
@@ -258,7 +293,7 @@ mod tests {
     fn a_byte_order_mark_is_no_part_of_the_text() {
         let sent = Bytes::from_static(b"\xef\xbb\xbf{}");
         let unpacked = sent.clone();
-        let reservation = SharedLedger::new(Resource::Bodies, 100)
+        let reservation = SharedLedger::new(Resource::Bodies, 100, &Budget::of(1_000))
             .reservation(&"a".parse().unwrap(), Party::Backend);
         assert_eq!(
             RequestBody {
@@ -274,7 +309,7 @@ mod tests {
     #[tokio::test]
     async fn a_body_waits_while_others_fill_the_limit() {
         let (bodies, app) = (
-            SharedLedger::new(Resource::Bodies, 100),
+            SharedLedger::new(Resource::Bodies, 100, &Budget::of(1_000)),
             "a".parse().unwrap(),
         );
         let read = async || {

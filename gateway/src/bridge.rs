@@ -5,12 +5,15 @@
 use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream as UnixStdStream;
+use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::UnixStream;
 use tokio::time::timeout;
+
+use crate::load::Load;
 
 /// How long one direction of a connection stays open after the other has ended.
 pub(crate) const LINGER: Duration = Duration::from_secs(3);
@@ -29,16 +32,17 @@ pub(crate) fn pair() -> io::Result<(UnixStream, std::net::TcpStream)> {
 }
 
 /// Waits until the worker has written something, and returns it. Empty: the worker has closed the
-/// socket. Needs no buffer while it waits.
-pub(crate) async fn read(worker: &impl AsRef<UnixStream>) -> BytesMut {
+/// socket. Needs no buffer while it waits, and the result holds no more memory than its bytes.
+pub(crate) async fn read(worker: &impl AsRef<UnixStream>) -> Bytes {
     loop {
         if worker.as_ref().readable().await.is_err() {
-            return BytesMut::new();
+            return Bytes::new();
         }
         let mut read = BytesMut::with_capacity(OUTWARD);
         match worker.as_ref().try_read_buf(&mut read) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-            _ => return read,
+            _ if read.len() == OUTWARD => return read.freeze(),
+            _ => return Bytes::copy_from_slice(&read),
         }
     }
 }
@@ -48,6 +52,7 @@ pub(crate) async fn read(worker: &impl AsRef<UnixStream>) -> BytesMut {
 pub(crate) async fn carry(
     client: impl AsyncRead + AsyncWrite,
     worker: UnixStream,
+    load: &Arc<Load>,
     time_limit: Duration,
 ) {
     let (from_client, to_client) = tokio::io::split(client);
@@ -59,6 +64,9 @@ pub(crate) async fn carry(
             if bytes.is_empty() {
                 break;
             }
+            // The library holds two earlier pieces for a client that grants no window.
+            let _waiting = load.charge(bytes.len() + 2 * OUTWARD);
+            load.queued(bytes.len());
             if !pass(&mut to, &bytes, time_limit).await {
                 return;
             }

@@ -1,18 +1,20 @@
-//! Shell: the [budget](crate::core::memory) that the workers and the edge share. Each adds its bytes
-//! to one sum. Beyond the budget no client is read, and one task closes the largest connections.
-//! Closing needs no room, so this cannot deadlock.
+//! Shell: the [budget](crate::core::memory) that the workers, the edge, the HTTP server and the ledgers
+//! share. Each adds its bytes to one sum. Beyond the budget no client is read, and one task closes the
+//! largest connections. Closing needs no room, so this cannot deadlock.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::future::join_all;
 use prometheus::IntGauge;
 use proto_bus::conditions::{self, of_gateways::BUDGET_EXCEEDED};
 use tokio::sync::Notify;
+use tokio::task::AbortHandle;
 
 use crate::core::memory::{Holder, choose_largest};
-use crate::metrics::Metrics;
+use crate::server::HttpConnections;
 use crate::worker::Access;
 
 /// A part changes the sum only by at least this much, so that threads seldom write it.
@@ -32,12 +34,21 @@ pub(crate) struct Budget(Arc<Shared>);
 struct Shared {
     bytes_max: usize,
     bytes: AtomicUsize,
+    /// The part that requests hold beyond their ledgers.
+    excess: AtomicUsize,
     gauge: IntGauge,
     exceeded: Notify,
     relieved: Notify,
 }
 
-/// The bytes of one worker, or of the edge.
+/// A connection that could be closed.
+enum Victim<C> {
+    /// A client of the worker with this number.
+    Client(usize, C),
+    Http(AbortHandle),
+}
+
+/// The bytes of one worker, of the edge, or of an idle HTTP connection.
 #[derive(Debug)]
 pub(crate) struct Part {
     budget: Budget,
@@ -45,19 +56,58 @@ pub(crate) struct Part {
 }
 
 impl Budget {
-    pub(crate) fn new(bytes_max: usize, metrics: &Metrics) -> Self {
+    pub(crate) fn new(bytes_max: usize, gauge: IntGauge) -> Self {
         Self(Arc::new(Shared {
             bytes_max,
             bytes: AtomicUsize::new(0),
-            gauge: metrics.connections.memory.clone(),
+            excess: AtomicUsize::new(0),
+            gauge,
             exceeded: Notify::new(),
             relieved: Notify::new(),
         }))
     }
 
-    pub(crate) fn part(&self) -> Part {
+    #[cfg(test)]
+    pub(crate) fn of(bytes_max: usize) -> Self {
+        Self::new(bytes_max, IntGauge::new("bytes", "Bytes.").unwrap())
+    }
+
+    /// A part that begins with this many bytes.
+    pub(crate) fn part(&self, bytes: usize) -> Part {
+        self.change(0, bytes);
         let budget = self.clone();
-        Part { budget, bytes: 0 }
+        Part { budget, bytes }
+    }
+
+    /// Something that was counted with `before` bytes has `after` now.
+    pub(crate) fn change(&self, before: usize, after: usize) {
+        if before == after {
+            return;
+        }
+        let (shared, change) = (&self.0, after.wrapping_sub(before));
+        let sum = (shared.bytes.fetch_add(change, Ordering::SeqCst)).wrapping_add(change);
+        shared.gauge.add(change as i64);
+        if sum > shared.bytes_max {
+            shared.exceeded.notify_one();
+        }
+    }
+
+    /// Most bytes that all requests may hold beyond their ledgers: a quarter of the gateway's memory.
+    pub(crate) fn excess_max(&self) -> usize {
+        self.0.bytes_max / 11 * 4
+    }
+
+    /// Admits such bytes, if the budget has free room. They cannot be closed, so they displace nobody.
+    pub(crate) fn admit_excess(&self, bytes: usize) -> bool {
+        let add = |sum: usize| Some(sum + bytes).filter(|sum| *sum <= self.excess_max());
+        self.bytes().saturating_add(bytes) <= self.0.bytes_max
+            && (self.0.excess)
+                .fetch_update(Ordering::SeqCst, Ordering::SeqCst, add)
+                .is_ok()
+    }
+
+    pub(crate) fn release_excess(&self, bytes: usize) {
+        self.0.excess.fetch_sub(bytes, Ordering::SeqCst);
     }
 
     /// Waits until the sum is within the budget.
@@ -72,13 +122,13 @@ impl Budget {
     }
 
     /// Closes the largest connections whenever the sum exceeds the budget. It never returns.
-    pub(crate) async fn enforce(self, workers: Vec<Access>) {
+    pub(crate) async fn enforce(self, workers: Vec<Access>, servers: Vec<HttpConnections>) {
         loop {
             while !self.is_exceeded() {
                 self.0.relieved.notify_waiters();
                 self.0.exceeded.notified().await;
             }
-            self.close_largest(&workers).await;
+            self.close_largest(&workers, &servers).await;
             for _ in 0..PAUSES_MAX {
                 tokio::time::sleep(PAUSE).await;
                 if !self.is_exceeded() {
@@ -90,21 +140,30 @@ impl Budget {
     }
 
     /// Frees an eighth of the budget.
-    async fn close_largest(&self, workers: &[Access]) {
+    async fn close_largest(&self, workers: &[Access], servers: &[HttpConnections]) {
         let most = self.0.bytes_max;
         let excess = self.bytes().saturating_sub(most - most / 8);
         let lists = join_all(workers.iter().map(|worker| worker.largest(excess))).await;
-        let all = lists.into_iter().enumerate().flat_map(|(at, list)| {
+        let clients = lists.into_iter().enumerate().flat_map(|(at, list)| {
             list.into_iter().map(move |holder| Holder {
                 bytes: holder.bytes,
                 since: holder.since,
-                key: (at, holder),
+                key: Victim::Client(at, holder),
             })
         });
-        let chosen = choose_largest(all.collect(), excess);
+        let others = servers.iter().flat_map(|it| it.holders(Victim::Http));
+        let chosen = choose_largest(clients.chain(others).collect(), excess);
+        for holder in &chosen {
+            if let Victim::Http(task) = &holder.key {
+                task.abort();
+            }
+        }
         let closing = workers.iter().enumerate().map(|(at, worker)| {
-            let own = chosen.iter().filter(|it| it.key.0 == at);
-            worker.close_for_memory(own.map(|it| it.key.1).collect())
+            let own = chosen.iter().filter_map(|it| match it.key {
+                Victim::Client(of, holder) if of == at => Some(holder),
+                _ => None,
+            });
+            worker.close_for_memory(own.collect())
         });
         join_all(closing).await;
         if let Some(last) = chosen.last() {
@@ -117,11 +176,11 @@ impl Budget {
         }
     }
 
-    fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.0.bytes.load(Ordering::SeqCst)
     }
 
-    fn is_exceeded(&self) -> bool {
+    pub(crate) fn is_exceeded(&self) -> bool {
         self.bytes() > self.0.bytes_max
     }
 }
@@ -132,15 +191,9 @@ impl Part {
     }
 
     pub(crate) fn set(&mut self, bytes: usize) {
-        if bytes.abs_diff(self.bytes) < STEP_BYTES && (bytes > 0 || self.bytes == 0) {
-            return;
-        }
-        let change = bytes.wrapping_sub(std::mem::replace(&mut self.bytes, bytes));
-        let shared = &self.budget.0;
-        let sum = (shared.bytes.fetch_add(change, Ordering::SeqCst)).wrapping_add(change);
-        shared.gauge.add(change as i64);
-        if sum > shared.bytes_max {
-            shared.exceeded.notify_one();
+        if bytes.abs_diff(self.bytes) >= STEP_BYTES || bytes == 0 {
+            let before = std::mem::replace(&mut self.bytes, bytes);
+            self.budget.change(before, bytes);
         }
     }
 }
@@ -149,4 +202,27 @@ impl Drop for Part {
     fn drop(&mut self) {
         self.set(0);
     }
+}
+
+/// Bytes that keep `count` until they are written or dropped.
+pub(crate) fn counted_by<T, C>(bytes: T, count: C) -> Bytes
+where
+    T: AsRef<[u8]> + Send + 'static,
+    C: Send + 'static,
+{
+    struct Counted<T, C> {
+        bytes: T,
+        _count: C,
+    }
+
+    impl<T: AsRef<[u8]>, C> AsRef<[u8]> for Counted<T, C> {
+        fn as_ref(&self) -> &[u8] {
+            self.bytes.as_ref()
+        }
+    }
+
+    Bytes::from_owner(Counted {
+        bytes,
+        _count: count,
+    })
 }

@@ -25,6 +25,7 @@ use crate::core::admission::users::UserCounts;
 use crate::core::token::{self, Grant, Purpose};
 use crate::core::work::Party;
 use crate::history::Histories;
+use crate::load;
 use crate::work::SharedLedger;
 
 use crate::mesh;
@@ -111,6 +112,9 @@ impl Context {
 
     /// Admits a request to an API: the app is enabled and within its rate, and the server runs.
     pub(crate) fn admit_request(&self, app: &App, party: Party) -> Result<(), Problem> {
+        if party == Party::Backend {
+            load::serve_backend();
+        }
         if !app.enabled {
             return Err(Problem::new(ErrorCode::AppDisabled, "the app is disabled"));
         }

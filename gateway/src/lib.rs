@@ -92,6 +92,7 @@ pub mod tls;
     reason = "shell: checks tokens by the wall clock, fetches keys"
 )]
 pub mod tokens;
+#[expect(clippy::disallowed_methods, reason = "shell: waits for room")]
 mod work;
 #[expect(
     clippy::disallowed_methods,

@@ -19,6 +19,7 @@ use crate::core::admission::users::UserCounts;
 use crate::core::work::Resource;
 use crate::history::Histories;
 use crate::protocol::Frontends;
+use crate::server::HttpConnections;
 use crate::tokens::Tokens;
 use crate::work::SharedLedger;
 use crate::{
@@ -189,9 +190,11 @@ async fn serve(
     let mut tasks = JoinSet::new();
     let mut workers = Vec::new();
     let mut probes = Vec::new();
+    let budget = mesh.budget();
     let answers = SharedLedger::new(
         Resource::Answers,
         config.outbox.total_bytes_max / core::work::OUTBOX_SHARE,
+        &budget,
     );
     let (histories, tokens) = (
         Histories::new(
@@ -211,7 +214,7 @@ async fn serve(
         histories: histories.clone(),
         tokens: tokens.clone(),
         users: users.clone(),
-        budget: mesh.budget(),
+        budget: budget.clone(),
         book: Arc::clone(&book.borrow()),
     };
     for number in 0..config.workers.clamp(1, core::workers::WORKERS_MAX) {
@@ -254,7 +257,11 @@ async fn serve(
         tokens: tokens.clone(),
         format,
         book,
-        bodies: SharedLedger::new(Resource::Bodies, config.limits.shares.in_flight_bytes),
+        bodies: SharedLedger::new(
+            Resource::Bodies,
+            config.limits.shares.in_flight_bytes,
+            &budget,
+        ),
         answers,
         backends: Arc::new(Backends::new(config.proxies.clone())),
         metrics: Arc::clone(&metrics),
@@ -265,7 +272,9 @@ async fn serve(
     let client = Client::new(config.proxies.clone());
     background.spawn(tokens.keep_fresh(client, config.apps.clone(), Arc::clone(&metrics)));
     let of_workers = workers.iter().map(worker::Handle::access).collect();
-    background.spawn(mesh.budget().enforce(of_workers));
+    let (of_clients, of_backends) = (HttpConnections::default(), HttpConnections::default());
+    let servers = vec![of_clients.clone(), of_backends.clone()];
+    background.spawn(budget.clone().enforce(of_workers, servers));
     let routes = Arc::new(server::Routes::new(frontends.clone(), context));
     let mailboxes: Vec<_> = workers.iter().map(worker::Handle::mailbox).collect();
     for frontend in frontends.iter() {
@@ -286,6 +295,8 @@ async fn serve(
     let serving = server::Parts {
         routes,
         workers,
+        budget,
+        connections: of_clients,
         tls,
         config: Arc::clone(&config),
         metrics,
@@ -295,6 +306,7 @@ async fn serve(
         let serving = server::Parts {
             routes: Arc::new(serving.routes.for_backends()),
             tls: None,
+            connections: of_backends,
             ..serving.clone()
         };
         tasks.spawn(server::run(listener, serving, stopping.clone()));

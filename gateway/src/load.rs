@@ -1,8 +1,14 @@
-//! Shell: counts the pending requests and streams of one HTTP connection.
+//! Shell: counts the pending requests and streams of one HTTP connection, and its [memory].
+
+mod memory;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
+
+use crate::budget::Budget;
+use memory::Memory;
+pub(crate) use memory::{Charge, serve_backend};
 
 /// The pending requests and streams of one connection.
 #[derive(Debug)]
@@ -19,6 +25,7 @@ pub(crate) struct Load {
     idle_since_ms: AtomicU64,
     /// Shared: the connections of the server that have streams.
     with_streams: Arc<AtomicUsize>,
+    memory: Memory,
 }
 
 /// Counts one pending request or stream until it is dropped.
@@ -29,7 +36,7 @@ pub(crate) struct LoadGuard {
 }
 
 impl Load {
-    pub(crate) fn new(with_streams: Arc<AtomicUsize>) -> Arc<Self> {
+    pub(crate) fn new(with_streams: Arc<AtomicUsize>, budget: Budget) -> Arc<Self> {
         Arc::new(Self {
             requests: AtomicUsize::new(0),
             streams: AtomicUsize::new(0),
@@ -38,6 +45,7 @@ impl Load {
             opened_at: Instant::now(),
             idle_since_ms: AtomicU64::new(0),
             with_streams,
+            memory: Memory::new(budget),
         })
     }
 

@@ -108,7 +108,7 @@ impl Mesh {
         self.standings.subscribe()
     }
 
-    /// The budget that the edge shares with the workers.
+    /// The budget of the gateway.
     pub(crate) fn budget(&self) -> Budget {
         self.memory.budget().clone()
     }

@@ -86,10 +86,7 @@ pub(crate) async fn publish_unlimited(
         .collect();
     let (results, no_room) = match context.mesh.publish_all(party, orders, Some(count)).await {
         Ok(results) => (results, None),
-        Err(no_room) => (
-            vec![Err(ErrorCode::Overloaded); channels.len()],
-            Some(no_room),
-        ),
+        Err(no_room) => (vec![Err(no_room.code()); channels.len()], Some(no_room)),
     };
     assert_eq!(results.len(), channels.len(), "each order has one result");
     Receipt {

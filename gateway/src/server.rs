@@ -9,6 +9,7 @@
 //! have other requests.
 
 mod connection;
+mod counting_stream;
 mod eviction;
 mod handshakes;
 mod http2;
@@ -28,17 +29,19 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
+use crate::budget::Budget;
 use crate::config::{Config, Http2};
 #[cfg(doc)]
 use crate::context::Slot;
 use crate::core::limits::Limiter;
+use crate::core::memory::TLS_BYTES;
 use crate::error::Error;
 use crate::load::Load;
 use crate::metrics::Metrics;
 use crate::tls::{self, Tls};
 use crate::worker;
 use connection::{Connection, RoundRobin};
-use eviction::EvictionTable;
+pub(crate) use eviction::HttpConnections;
 use handshakes::Handshakes;
 pub(crate) use http2::{GoAway, PAIR_FILES};
 pub(crate) use listener::BoundSocket;
@@ -50,6 +53,8 @@ pub(crate) use routes::{Routes, counted};
 const HEAD_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum size of a request's head.
 const HEAD_BYTES_MAX: usize = 16 * 1_024;
+/// The memory of an idle connection, with the head of a request.
+const CONNECTION_BYTES: usize = 24 * 1_024;
 /// How long the server pauses when no file descriptors are left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// Accepting works again after this time without a failure.
@@ -66,6 +71,9 @@ const LAST_PREFACE_TIMEOUT: Duration = Duration::from_millis(250);
 pub(crate) struct Parts {
     pub(crate) routes: Arc<Routes>,
     pub(crate) workers: Vec<worker::Handle>,
+    pub(crate) budget: Budget,
+    /// Only one server may have them.
+    pub(crate) connections: HttpConnections,
     pub(crate) tls: Option<Tls>,
     pub(crate) config: Arc<Config>,
     pub(crate) metrics: Arc<Metrics>,
@@ -94,7 +102,8 @@ pub(crate) async fn run(
         shutdown: shutdown.clone(),
         mismatches: Arc::default(),
         connections: JoinSet::new(),
-        eviction: EvictionTable::new(requests_max),
+        eviction: parts.connections,
+        budget: parts.budget,
         with_streams: Arc::new(AtomicUsize::new(0)),
     };
 
@@ -103,7 +112,7 @@ pub(crate) async fn run(
         let accepted = tokio::select! {
             accepted = listener.accept(), if !is_full => accepted,
             () = tokio::time::sleep(POLL_INTERVAL), if is_full => {
-                let ended = server.eviction.make_room(Instant::now());
+                let ended = server.eviction.make_room(Instant::now(), requests_max);
                 server.metrics.count_limited(Limiter::Connections, ended);
                 continue;
             }
@@ -161,7 +170,8 @@ struct Server {
     shutdown: watch::Receiver<bool>,
     mismatches: Arc<MismatchReporter>,
     connections: JoinSet<()>,
-    eviction: EvictionTable,
+    eviction: HttpConnections,
+    budget: Budget,
     /// Connections over HTTP/2 whose streams are clients. Those have their own limit.
     with_streams: Arc<AtomicUsize>,
 }
@@ -174,7 +184,9 @@ impl Server {
     }
 
     fn serve(&mut self, stream: TcpStream, peer: IpAddr) {
-        let load = Load::new(Arc::clone(&self.with_streams));
+        let load = Load::new(Arc::clone(&self.with_streams), self.budget.clone());
+        let of_tls = self.handshakes.as_ref().map_or(0, |_| TLS_BYTES);
+        let idle_size = self.budget.part(CONNECTION_BYTES + of_tls);
         // Responses of the API are small, and backends wait for them.
         let _ = stream.set_nodelay(true);
         let connection = Connection {
@@ -191,6 +203,7 @@ impl Server {
         let (handshakes, mismatches) = (self.handshakes.clone(), Arc::clone(&self.mismatches));
         let mut shutdown = self.shutdown.clone();
         let serve = async move {
+            let _idle_size = idle_size;
             let time_limit = match &handshakes {
                 Some(_) => tls::HANDSHAKE,
                 None => connection.config.http_idle_timeout,

@@ -197,9 +197,11 @@ pub(crate) fn spawn(
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
+    let config = &environment.config;
+    let places = config.limits.shares.places_of_worker(config.workers);
     let worker = Worker::new(id, runtime.handle().clone(), environment);
     let worker = Arc::new(worker);
-    let (mailbox, inbox) = mailbox::new(Arc::downgrade(&worker));
+    let (mailbox, inbox) = mailbox::new(Arc::downgrade(&worker), places);
     let (restart, restarts) = watch::channel(None);
     let handle = Handle {
         access: Access::to(&worker),

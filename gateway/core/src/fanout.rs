@@ -26,7 +26,7 @@ const SMALL_RUN: usize = 2 * SLICE;
 const TOGETHER: usize = 64;
 /// [Places](Broadcast::places) for waiting publications. At this limit the worker takes no more
 /// from the edge, the edge waits, and finally the bus drops messages.
-const WAITING_MAX: usize = 4_096;
+pub(crate) const WAITING_MAX: usize = 4_096;
 /// Queues that are kept for later jobs at most.
 const SPARE_MAX: usize = 256;
 
@@ -39,6 +39,8 @@ pub struct Fanout {
     /// Connections visited by small jobs since the last slice of a large one.
     small_run: usize,
     waiting: usize,
+    /// A lower limit than [`WAITING_MAX`], in a gateway with little memory.
+    pub(crate) waiting_max: Option<usize>,
     /// Empty queues of jobs that have ended, for the next ones.
     spare: Vec<VecDeque<Arc<Broadcast>>>,
 }
@@ -118,7 +120,7 @@ impl Fanout {
 
     /// Whether the worker should take no more publications.
     pub fn is_full(&self) -> bool {
-        self.waiting >= WAITING_MAX
+        self.waiting >= self.waiting_max.unwrap_or(WAITING_MAX)
     }
 
     /// Whether this slice is the only work and has one publication. There is nothing to

@@ -4,13 +4,15 @@
 //! subscriptions, and the channels that it follows for them. Beyond it, the [largest](choose_largest)
 //! connections are closed.
 //!
-//! The shares add up to more than the whole, because clients share the frames in their outboxes,
-//! and because the buffers are not all full at once. With much memory, each buffer has a size
-//! beyond which it would only add delay.
+//! Queues and windows have fixed shares beside the budget, and an eighth is left for the allocator.
+//! With much memory, each buffer has a size beyond which it would only add delay.
 
 use std::cmp::Reverse;
 
 use proto::time::Timestamp;
+
+use crate::broadcast::PLACE_BYTES;
+use crate::fanout::WAITING_MAX;
 
 const KIB: usize = 1_024;
 const MIB: usize = 1_024 * KIB;
@@ -93,8 +95,18 @@ impl Shares {
             send_buffer_bytes: (bytes / 4_096).clamp(16 * KIB, 64 * KIB),
             window_bytes: (bytes / 16).min(64 * MIB),
             in_flight_bytes: (bytes / 16).clamp(2 * MIB, 256 * MIB),
-            queue_bytes: (bytes / 8).clamp(2 * MIB, 64 * MIB),
+            queue_bytes: (bytes / 32).clamp(2 * MIB, 64 * MIB),
         }
+    }
+
+    /// For the messages that wait for the bus. It is slow in both directions then, so the other queues are empty.
+    pub fn sending_bytes(&self) -> usize {
+        3 * self.queue_bytes
+    }
+
+    /// The [places](crate::broadcast::Broadcast::places) of publications that wait for one of these workers.
+    pub fn places_of_worker(&self, workers: usize) -> usize {
+        (self.queue_bytes / PLACE_BYTES / workers.max(1)).clamp(WAITING_MAX / 8, WAITING_MAX)
     }
 
     /// For a gateway in the process of a node with this budget. The budget bounds the memory of that process, so
@@ -124,9 +136,19 @@ mod tests {
             let shares = Shares::of(memory);
             [shares.outbox_bytes, shares.window_bytes, shares.queue_bytes].map(|bytes| bytes / MIB)
         };
-        assert_eq!(buffers(Some(96 * MIB)), [24, 6, 12]);
+        assert_eq!(buffers(Some(96 * MIB)), [24, 6, 3]);
         assert_eq!(buffers(Some(2_048 * MIB)), [256, 64, 64]);
         assert_eq!(buffers(None), [256, 64, 64]);
+    }
+
+    #[test]
+    fn workers_divide_the_places_of_a_queue() {
+        let places = |mib, workers| Shares::of(Some(mib * MIB)).places_of_worker(workers);
+        assert_eq!(
+            [1, 2, 16].map(|workers| places(96, workers)),
+            [1_536, 768, 512]
+        );
+        assert_eq!(places(992, 2), WAITING_MAX);
     }
 
     #[test]

@@ -142,6 +142,13 @@ impl<S: io::Write> Worker<S> {
         self
     }
 
+    /// Sets the [places](Input::places) of the publications that may wait for their delivery.
+    #[must_use]
+    pub fn with_places(mut self, places: usize) -> Self {
+        self.channels.fanout.waiting_max = Some(places);
+        self
+    }
+
     /// Sets the counts of users' connections, which all workers of a gateway share.
     #[must_use]
     pub fn with_user_counts(mut self, counts: UserCounts) -> Self {

@@ -16,6 +16,7 @@ use proto::time::UnixTime;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
+use crate::budget::Budget;
 use crate::core::edge::{ASK_PATIENCE, Input};
 use crate::core::uplink::{Accepted, Action, DEADLINE, Order, Ticket};
 use crate::core::work::{Party, Resource, WAIT_MAX};
@@ -105,12 +106,12 @@ pub(crate) struct Handle {
 
 impl Handle {
     /// A handle, and the mailbox that it fills. `in_flight_bytes` limits unanswered publishes.
-    pub(super) fn new(in_flight_bytes: usize) -> (Self, mpsc::Receiver<Mail>) {
+    pub(super) fn new(in_flight_bytes: usize, budget: &Budget) -> (Self, mpsc::Receiver<Mail>) {
         let (mailbox, receiver) = mpsc::channel(MAILBOX);
         let handle = Self {
             mailbox,
             tickets: Arc::default(),
-            publishes: SharedLedger::new(Resource::Publishes, in_flight_bytes),
+            publishes: SharedLedger::new(Resource::Publishes, in_flight_bytes, budget),
             shards: 0,
         };
         (handle, receiver)

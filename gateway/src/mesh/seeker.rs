@@ -24,7 +24,7 @@ use super::standings::StandingsOutput;
 use super::{Inboxes, Mesh, Output, TICK};
 use crate::admission::SharedAdmission;
 use crate::budget::Budget;
-use crate::config::Config;
+use crate::config::{Config, Mode};
 use crate::core::discovery::{Discovery, Effect, Found, Input, Trouble};
 use crate::core::edge::Edge;
 use crate::core::shortcut::Shortcut;
@@ -40,6 +40,7 @@ pub(crate) struct Seeker {
     output: Output,
     inboxes: Inboxes,
     handle: Handle,
+    budget: Budget,
     standings: StandingsOutput,
 }
 
@@ -60,7 +61,8 @@ impl Seeker {
         };
         let id = &config.gateway.id;
         let shares = config.limits.shares;
-        let (handle, mailbox) = Handle::new(shares.in_flight_bytes);
+        let budget = Budget::new(shares.budget_bytes, metrics.connections.memory.clone());
+        let (handle, mailbox) = Handle::new(shares.in_flight_bytes, &budget);
         let inboxes = Inboxes {
             links: subscribe(Address::Gateway(id.clone())).await?,
             shared: subscribe(Address::Shared).await?,
@@ -71,6 +73,10 @@ impl Seeker {
         };
         for publications in [&inboxes.links, &inboxes.shared, &inboxes.inbox] {
             publications.limit_to(shares.queue_bytes);
+        }
+        // A node in the same process has larger bursts.
+        if config.mode == Mode::Gateway {
+            bus.limit_sending_to(shares.sending_bytes());
         }
         Ok(Self {
             admission: SharedAdmission::new(config.limits.admission.clone()).rebalancing(&config),
@@ -88,6 +94,7 @@ impl Seeker {
             config,
             inboxes,
             handle,
+            budget,
         })
     }
 
@@ -215,9 +222,8 @@ impl Seeker {
         self.output.uuid = Some(map.cluster);
         self.output.set_book(edge.rules());
         self.standings.follow_apps(&mut edge);
-        let budget = Budget::new(config.limits.shares.budget_bytes, &self.output.metrics);
         let mesh = Mesh {
-            memory: budget.part(),
+            memory: self.budget.part(0),
             config: Arc::new(config),
             admission: self.admission,
             output: self.output,

@@ -81,7 +81,7 @@ impl ConnectionMetrics {
             messages_received: registrar.counters("dunlin_messages_received_total", "Messages from clients, by type and operation.", &["type", "op"])?,
             websocket_errors: registrar.counters("dunlin_websocket_errors_total", "Input of WebSocket clients that was not acceptable, by kind.", &["kind"])?,
             accept_errors: errors_total.with_label_values(&["accept", "server"]),
-            memory: registrar.gauge("dunlin_client_memory_bytes", "Memory that this gateway counts for its clients and their channels. Beyond `clients_mib`, which it logs at its start, it closes the largest connections.")?,
+            memory: registrar.gauge("dunlin_client_memory_bytes", "Memory that this gateway counts for its connections, their requests and their channels. Beyond `clients_mib`, which it logs at its start, it closes the largest connections.")?,
             capacity: registrar.gauge("dunlin_connections_max", "Maximum number of client connections at this gateway: `connections_max`, or less if the limit of open files allows fewer.")?,
         };
         metrics.prime();

@@ -219,7 +219,7 @@ impl Shell {
         }
         let opaque = opaque.clone();
         Ok(room
-            .encode_for_outbox(move || {
+            .encode(move || {
                 opaque
                     .get::<Question>()
                     .expect("the type is checked")

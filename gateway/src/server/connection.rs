@@ -9,12 +9,14 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::Poll;
 use std::time::Instant;
 
+use axum::body::{Body, HttpBody};
 use axum::http::HeaderValue;
 use axum::http::header::CONNECTION;
 use axum::response::Response;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -24,8 +26,9 @@ use tokio::net::TcpStream;
 use tokio::sync::{mpsc, watch};
 use tokio_tungstenite::tungstenite::handshake::server::write_response;
 
+use super::counting_stream::CountingStream;
 use super::http2::{self, Streams};
-use super::idle_timer::{CountingStream, IdleTimer};
+use super::idle_timer::IdleTimer;
 use super::{HEAD_BYTES_MAX, Routes, SHUTDOWN_TIMEOUT};
 use crate::config::Config;
 use crate::context::{HandOver, Slot};
@@ -34,6 +37,9 @@ use crate::load::Load;
 use crate::metrics::Metrics;
 use crate::tls;
 use crate::worker::{self, Encryption, Takeover};
+
+/// Over HTTP/1, the idle size of a connection covers a response of this size.
+const SMALL_RESPONSE_BYTES: u64 = 4 * 1_024;
 
 /// Distributes clients evenly over the workers.
 pub(super) struct RoundRobin {
@@ -118,8 +124,20 @@ impl Connection {
             };
             let (routes, pending) = (Arc::clone(&routes), load.request());
             let draining = draining.clone();
+            // The head of HTTP/1 stays in the buffer of its connection.
+            let bytes = if is_http1 {
+                0
+            } else {
+                http2::bytes_of(&request)
+            };
+            let answer = load.answer(bytes, async move { routes.answer(request, slot).await });
+            let load = Arc::clone(&load);
             async move {
-                let mut response = routes.answer(request, slot).await;
+                let (mut response, is_of_backend) = answer.await;
+                let small = SMALL_RESPONSE_BYTES * u64::from(is_http1);
+                if !is_of_backend && response.body().size_hint().exact() > Some(small) {
+                    count_body(&load, response.body_mut()).await;
+                }
                 if is_http1 && *draining.borrow() {
                     // Otherwise the server would close it while the next request arrives.
                     let close = HeaderValue::from_static("close");
@@ -149,6 +167,8 @@ impl Connection {
             async move { streams.hand_over(handover, since).await }.boxed()
         });
         let handler = self.handler(hand_over, false);
+        let _further = self.load.budget().part(http2::CONNECTION_BYTES);
+        let stream = CountingStream::new(stream, &self.load);
         http2::serve(stream, handler, &self.load, &self.config, self.shutdown).await;
     }
 
@@ -164,8 +184,7 @@ impl Connection {
             .boxed()
         });
         let handler = self.handler(hand_over, true);
-        let load = Arc::clone(&self.load);
-        let stream = TokioIo::new(CountingStream { stream, load });
+        let stream = TokioIo::new(CountingStream::new(stream, &self.load));
         let mut connection = http1::Builder::new()
             // That timeout would include idle time: see `IdleTimer`.
             .header_read_timeout(None)
@@ -220,6 +239,13 @@ impl Connection {
                 tracing::warn!(%error, "could not take a connection from the HTTP server")
             }
         }
+    }
+}
+
+/// Lets a complete body count for its connection until it is written.
+async fn count_body(load: &Arc<Load>, body: &mut Body) {
+    if let Ok(whole) = std::mem::take(body).collect().await {
+        *body = load.output(whole.to_bytes()).into();
     }
 }
 

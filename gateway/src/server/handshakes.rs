@@ -28,6 +28,8 @@ use crate::tls::{self, Tls};
 
 /// Turns for each thread: enough to keep it busy while the server's thread does other work.
 const TURNS: usize = 8;
+/// Most bytes of a client's unfinished message that the library keeps.
+const HELD_BYTES_MAX: usize = 64 * 1_024;
 
 /// Does the handshakes of one server. The threads end when it is dropped.
 pub(super) struct Handshakes {
@@ -60,6 +62,7 @@ impl Handshakes {
         let waiting = load.work();
         let mut turn = Arc::clone(&self.turns).acquire_owned().await.ok();
         drop(waiting);
+        let _held = load.charge(HELD_BYTES_MAX);
         let tls = self.tls.clone();
         let handshake = async move {
             let mut accepting = pin!(tls.accept(stream));

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use axum::body::Body;
+use axum::body::{Body, HttpBody};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
@@ -45,6 +45,12 @@ const STREAM_WINDOW: u32 = 64 * 1_024;
 const CONNECTION_WINDOW: u32 = 256 * 1_024;
 /// Bytes that can wait in one stream for the client.
 const SEND_BYTES: usize = 64 * 1_024;
+/// The memory that HTTP/2 adds to an idle connection.
+pub(super) const CONNECTION_BYTES: usize = 24 * 1_024;
+/// The memory of a request, without its head and its body.
+const REQUEST_BYTES: usize = 8 * 1_024;
+/// The memory of a header, without its name and its value.
+const HEADER_BYTES: usize = 128;
 /// How often a client is pinged.
 const PING_INTERVAL: Duration = Duration::from_secs(20);
 /// Open files of a pair of sockets.
@@ -55,6 +61,22 @@ const HEAD_MARKER: [u8; 1] = [0];
 /// Whether client and server agreed on HTTP/2 during the TLS handshake (RFC 7301).
 pub(super) fn is_agreed(stream: &tls::Stream) -> bool {
     stream.get_ref().1.alpn_protocol() == Some(tls::HTTP2)
+}
+
+/// The memory of a request until it is answered, with what the client may send before it is read.
+pub(super) fn bytes_of(request: &hyper::Request<Incoming>) -> usize {
+    let headers = request.headers().iter();
+    let headers = headers.map(|(name, value)| HEADER_BYTES + name.as_str().len() + value.len());
+    let target = request.uri().path_and_query();
+    let (body, window) = (request.body(), u64::from(STREAM_WINDOW));
+    let unread = match body.is_end_stream() {
+        true => 0,
+        false => body.size_hint().upper().map_or(window, |it| it.min(window)),
+    };
+    REQUEST_BYTES
+        + headers.sum::<usize>()
+        + target.map_or(0, |it| it.as_str().len())
+        + unread as usize
 }
 
 /// Gives streams of one connection to workers.
@@ -204,20 +226,26 @@ impl Streams {
             return Err(io::Error::other("the gateway is shutting down"));
         }
         let end = END.try_with(Arc::clone).unwrap_or_default();
+        let load = Arc::clone(&self.load);
         match upgrade {
             Some(upgrade) => {
-                tokio::spawn(carry(upgrade, near, time_limit, end));
+                tokio::spawn(carry(upgrade, (near, load), time_limit, end));
                 // HTTP/2 has no further WebSocket handshake (RFC 8441, 5).
                 Ok(StatusCode::OK.into_response())
             }
-            None => event_stream(head.into_parts().0.headers, near, time_limit, end).await,
+            None => event_stream(head.into_parts().0.headers, (near, load), time_limit, end).await,
         }
     }
 }
 
-async fn carry(upgrade: OnUpgrade, near: UnixStream, time_limit: Duration, end: Arc<Notify>) {
+async fn carry(
+    upgrade: OnUpgrade,
+    (near, load): (UnixStream, Arc<Load>),
+    time_limit: Duration,
+    end: Arc<Notify>,
+) {
     if let Ok(Ok(client)) = timeout(time_limit, upgrade).await {
-        bridge::carry(TokioIo::new(client), near, time_limit).await;
+        bridge::carry(TokioIo::new(client), near, &load, time_limit).await;
     }
     // Everything has been sent, or the client no longer reads.
     end.notify_one();
@@ -226,7 +254,7 @@ async fn carry(upgrade: OnUpgrade, near: UnixStream, time_limit: Duration, end: 
 /// Returns the response as soon as the worker has written the first bytes.
 async fn event_stream(
     headers: HeaderMap,
-    near: UnixStream,
+    (near, load): (UnixStream, Arc<Load>),
     time_limit: Duration,
     end: Arc<Notify>,
 ) -> io::Result<Response> {
@@ -234,10 +262,13 @@ async fn event_stream(
     if begun.is_empty() {
         return Err(io::Error::other("the gateway is shutting down"));
     }
-    let begun = begun.freeze().slice(HEAD_MARKER.len()..);
+    let begun = load.output(begun.slice(HEAD_MARKER.len()..));
     let (pieces, mut taken) = mpsc::channel::<Option<Bytes>>(1);
     tokio::spawn(async move {
-        if pump(near, begun, &pieces, time_limit).await.is_err() {
+        if pump((near, load), begun, &pieces, time_limit)
+            .await
+            .is_err()
+        {
             end.notify_one();
         }
     });
@@ -252,7 +283,7 @@ struct WriteTimeout;
 /// Copies the output of a worker to the response. `Ok`: all of it was sent, or the client has
 /// disconnected.
 async fn pump(
-    near: UnixStream,
+    (near, load): (UnixStream, Arc<Load>),
     begun: Bytes,
     pieces: &mpsc::Sender<Option<Bytes>>,
     time_limit: Duration,
@@ -274,6 +305,6 @@ async fn pump(
             read = bridge::read(&near) => read,
             () = pieces.closed() => return Ok(()),
         };
-        piece = (!read.is_empty()).then(|| read.freeze());
+        piece = (!read.is_empty()).then(|| load.output(read));
     }
 }

@@ -12,8 +12,6 @@ use super::tasks::Worker;
 use crate::core::shortcut::Shortcut;
 use crate::core::worker::Input;
 
-/// Inputs that may wait for a worker. When the mailbox is full, the mesh waits.
-const INPUTS_MAX: usize = 4_096;
 /// Inputs taken in one round at most.
 const ROUND: usize = 64;
 
@@ -38,12 +36,13 @@ pub(super) struct Inbox {
     round: Vec<Input>,
 }
 
-pub(super) fn new(worker: Weak<Worker>) -> (Mailbox, Inbox) {
-    let (sender, receiver) = mpsc::channel(INPUTS_MAX);
+/// This many inputs may wait, with as many further [places](Input::places). Then the mesh waits.
+pub(super) fn new(worker: Weak<Worker>, places: usize) -> (Mailbox, Inbox) {
+    let (sender, receiver) = mpsc::channel(places);
     let unhandled = Arc::<AtomicUsize>::default();
     let mailbox = Mailbox {
         queue: sender,
-        further_places: Arc::new(Semaphore::new(INPUTS_MAX)),
+        further_places: Arc::new(Semaphore::new(places)),
         unhandled: Arc::clone(&unhandled),
         worker,
     };
@@ -59,7 +58,7 @@ pub(super) fn new(worker: Weak<Worker>) -> (Mailbox, Inbox) {
 impl Mailbox {
     /// Waits while the queue is full.
     pub(crate) async fn send(&self, input: Input) {
-        let further = match (input.places() - 1).min(INPUTS_MAX) as u32 {
+        let further = match (input.places() - 1).min(self.queue.max_capacity()) as u32 {
             0 => None,
             places => {
                 let semaphore = Arc::clone(&self.further_places);
@@ -129,7 +128,7 @@ mod tests {
 
     #[test]
     fn nothing_overtakes_an_input_that_has_only_left_the_queue() {
-        let (mailbox, mut inbox) = new(Weak::new());
+        let (mailbox, mut inbox) = new(Weak::new(), 4);
         assert!(mailbox.is_settled());
         let key = ChannelKey {
             app: "app".parse().unwrap(),

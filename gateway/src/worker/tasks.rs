@@ -106,11 +106,12 @@ impl Worker {
             state: Mutex::new(State {
                 core: worker::Worker::new(id, of_core, Timestamp::now())
                     .among(workers)
+                    .with_places(config.limits.shares.places_of_worker(workers))
                     .with_user_counts(users),
                 effects: Vec::new(),
                 sweeps: HashMap::new(),
                 reported_bytes: 0,
-                memory: budget.part(),
+                memory: budget.part(0),
                 traffic: AppTraffic::default(),
                 slow_logged_at: None,
             }),

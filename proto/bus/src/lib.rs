@@ -90,6 +90,9 @@ pub trait Bus: Send + Sync + std::fmt::Debug + 'static {
         oneshot::channel().1
     }
 
+    /// Lowers the limit of bytes that wait to be sent, for a process with little memory.
+    fn limit_sending_to(&self, _bytes: usize) {}
+
     /// The size of messages that the bus takes at present.
     fn payload_limit(&self) -> PayloadLimit {
         PayloadLimit::default()

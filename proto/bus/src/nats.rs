@@ -74,8 +74,8 @@ mod servers;
 const WAITING_COMMANDS_MAX: usize = 16_384;
 /// Most bytes that wait for the connection.
 const WAITING_BYTES_MAX: usize = 64 * 1_024 * 1_024;
-/// Most messages between the connection and a pump. The pump moves them at once to the
-/// queue of the subscription.
+/// Most messages between the connection and a pump. At each turn the pump moves all of them to the
+/// queue of the subscription, which has a limit in bytes.
 const PUMP_MESSAGES_MAX: usize = 65_536;
 
 /// Most subjects that are remembered. Gateways come and go, and each has its own.
@@ -110,6 +110,7 @@ pub struct NatsBus {
     connector: Arc<Connector>,
     current: Arc<CurrentConnection>,
     counters: Arc<Counters>,
+    waiting_bytes_max: AtomicUsize,
     reporter: Arc<Reporter>,
     refusals: Arc<Refusals>,
     pumps: Mutex<Vec<Pump>>,
@@ -168,6 +169,7 @@ impl NatsBus {
         Ok(Arc::new_cyclic(|bus| Self {
             me: Weak::clone(bus),
             counters: Arc::clone(&connector.counters),
+            waiting_bytes_max: AtomicUsize::new(WAITING_BYTES_MAX),
             reporter: Arc::clone(&connector.reporter),
             connector,
             current,
@@ -255,7 +257,8 @@ impl Bus for NatsBus {
             self.counters.largest.fetch_max(bytes, Ordering::Relaxed);
         }
         let waiting = CountedPayload::new(payload, &self.counters);
-        if self.counters.waiting_bytes.load(Ordering::Relaxed) > WAITING_BYTES_MAX {
+        let bytes_max = self.waiting_bytes_max.load(Ordering::Relaxed);
+        if self.counters.waiting_bytes.load(Ordering::Relaxed) > bytes_max {
             self.unsent();
             return Ok(());
         }
@@ -280,6 +283,10 @@ impl Bus for NatsBus {
                 Ok(())
             }
         }
+    }
+
+    fn limit_sending_to(&self, bytes: usize) {
+        self.waiting_bytes_max.fetch_min(bytes, Ordering::Relaxed);
     }
 
     fn payload_limit(&self) -> PayloadLimit {

@@ -40,8 +40,12 @@ const HISTORY_BYTES_MAX: usize = 64 * 1_024 * 1_024;
 const ITEM_BYTES: usize = 128;
 
 impl From<NoRoom> for Refusal {
-    fn from(NoRoom(resource): NoRoom) -> Self {
-        Self::limited(error::TOO_MANY_REQUESTS, Limiter::Work, resource.limit())
+    fn from(no_room: NoRoom) -> Self {
+        let error = match no_room {
+            NoRoom::Busy(_) | NoRoom::Full => error::TOO_MANY_REQUESTS,
+            NoRoom::TooLarge => error::LIMIT_EXCEEDED,
+        };
+        Self::limited(error, Limiter::Work, no_room.message())
     }
 }
 

@@ -10,6 +10,7 @@ use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
+use tokio::task::coop::unconstrained;
 
 use super::Counters;
 use super::connection::CurrentConnection;
@@ -59,7 +60,8 @@ pub(super) async fn run(
         loop {
             let message = tokio::select! {
                 biased;
-                message = subscriber.next() => message,
+                // The connection reads more messages in one turn than a task's budget allows.
+                message = unconstrained(subscriber.next()) => message,
                 () = &mut again => break,
                 () = &mut gone => return,
             };

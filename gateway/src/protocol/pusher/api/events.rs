@@ -111,7 +111,7 @@ pub(crate) fn copies(receipt: &Receipt, has_key: bool) -> Result<u8, Problem> {
         } else {
             "not all channels accepted the event"
         };
-        let mut message = format!("{what}. {}", receipt.no_room.map_or(code.meaning().trim(), |no_room| no_room.0.limit()));
+        let mut message = format!("{what}. {}", receipt.no_room.map_or(code.meaning().trim(), |no_room| no_room.message()));
     if has_key && code.http_status() == 503 {
         message.push_str(
             " Repeat the request with the same Idempotency-Key: it publishes only to the channels that do not have the event.",

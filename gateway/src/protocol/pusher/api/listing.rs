@@ -300,7 +300,11 @@ mod tests {
 
     fn room() -> AnswerRoom {
         AnswerRoom::new(
-            &SharedLedger::new(Resource::Answers, 1 << 20),
+            &SharedLedger::new(
+                Resource::Answers,
+                1 << 20,
+                &crate::budget::Budget::of(1 << 30),
+            ),
             &"a".parse().unwrap(),
             Party::Backend,
         )
