@@ -1,5 +1,6 @@
 //! What the gateway knows about its cluster as a whole, and when it asks for a newer state.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use proto::format::Format;
@@ -22,6 +23,10 @@ pub(super) struct Cluster {
     pub(super) format: Format,
     map_version: u64,
     map_asked_at: Option<Timestamp>,
+    /// The node that was asked then.
+    map_asked_of: Option<NodeId>,
+    /// The nodes that have shown a newer map, and were not asked since.
+    ahead: BTreeSet<NodeId>,
     pub(super) tables: Tables,
 }
 
@@ -32,6 +37,8 @@ impl Cluster {
             format: Format::One,
             map_version: map.version,
             map_asked_at: None,
+            map_asked_of: None,
+            ahead: BTreeSet::new(),
             tables: Tables::new(namespaces),
         }
     }
@@ -70,6 +77,9 @@ impl Cluster {
     }
 
     /// A node has this version of the map. Requests the changes if it is newer.
+    ///
+    /// The nodes that have it take turns. One that sends beats but receives nothing could otherwise be
+    /// the first after each pause, because the pause is a multiple of their period.
     pub(super) fn compare_map(
         &mut self,
         now: Timestamp,
@@ -77,19 +87,28 @@ impl Cluster {
         version: u64,
         effects: &mut Vec<Effect>,
     ) {
-        if version > self.map_version
-            && self
-                .map_asked_at
-                .is_none_or(|at| now.since(at) >= MAP_RETRY)
-        {
-            self.map_asked_at = Some(now);
-            effects.push(self.map_request(node));
+        if version <= self.map_version {
+            return;
         }
+        self.ahead.insert(node.clone());
+        if self
+            .map_asked_at
+            .is_some_and(|at| now.since(at) < MAP_RETRY)
+        {
+            return;
+        }
+        let is_later = |id: &&NodeId| Some(*id) > self.map_asked_of.as_ref();
+        let later = self.ahead.iter().find(is_later);
+        let next = later.or(self.ahead.first()).unwrap_or(node).clone();
+        self.ahead.remove(&next);
+        effects.push(self.map_request(&next));
+        (self.map_asked_at, self.map_asked_of) = (Some(now), Some(next));
     }
 
     pub(super) fn set_map_version(&mut self, version: u64) {
         assert!(version > self.map_version, "map versions only rise");
         self.map_version = version;
+        self.ahead.clear();
     }
 
     /// This gateway has a new incarnation, which receives no answers to earlier requests.

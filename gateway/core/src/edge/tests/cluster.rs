@@ -218,6 +218,20 @@ fn a_missed_map_update_is_requested_at_the_next_beat() {
 }
 
 #[test]
+fn the_nodes_take_turns_while_a_request_for_the_map_has_no_answer() {
+    let (mut bench, mut asked) = (Bench::new(), Vec::new());
+    for period in 0..8 {
+        for (delay, id) in [(0, "b"), (10, "a"), (20, "c")] {
+            let effects = bench.beat(500 * period + delay, node(id), 2);
+            for (to, request) in requests(effects) {
+                asked.extend(matches!(request, Request::Map { .. }).then(|| to.to_owned()));
+            }
+        }
+    }
+    assert_eq!(asked, ["b", "c", "a", "b"]);
+}
+
+#[test]
 fn a_reply_under_a_newer_map_fetches_it() {
     let mut bench = Bench::new();
     let left = || Reply::Left {
