@@ -63,7 +63,9 @@ pub(crate) async fn read_body(
     let sent = match of_client.flatten() {
         Some(mut charge) => {
             charge.add(BUFFER_BYTES);
+            let arriving = charge.await_body();
             let sent = read(body, bytes_max, Room::Connection(&mut charge)).await?;
+            drop(arriving);
             reservation.grow(sent.len()).await?;
             sent
         }

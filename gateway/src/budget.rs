@@ -13,6 +13,7 @@ use proto_bus::conditions::{self, of_gateways::BUDGET_EXCEEDED};
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 
+use crate::admission::SharedAdmission;
 use crate::core::memory::{Holder, choose_largest};
 use crate::server::HttpConnections;
 use crate::worker::Access;
@@ -122,13 +123,18 @@ impl Budget {
     }
 
     /// Closes the largest connections whenever the sum exceeds the budget. It never returns.
-    pub(crate) async fn enforce(self, workers: Vec<Access>, servers: Vec<HttpConnections>) {
+    pub(crate) async fn enforce(
+        self,
+        workers: Vec<Access>,
+        servers: Vec<HttpConnections>,
+        admission: SharedAdmission,
+    ) {
         loop {
             while !self.is_exceeded() {
                 self.0.relieved.notify_waiters();
                 self.0.exceeded.notified().await;
             }
-            self.close_largest(&workers, &servers).await;
+            self.close_largest(&workers, &servers, &admission).await;
             for _ in 0..PAUSES_MAX {
                 tokio::time::sleep(PAUSE).await;
                 if !self.is_exceeded() {
@@ -140,9 +146,13 @@ impl Budget {
     }
 
     /// Frees an eighth of the budget.
-    async fn close_largest(&self, workers: &[Access], servers: &[HttpConnections]) {
-        let most = self.0.bytes_max;
-        let excess = self.bytes().saturating_sub(most - most / 8);
+    async fn close_largest(
+        &self,
+        workers: &[Access],
+        servers: &[HttpConnections],
+        admission: &SharedAdmission,
+    ) {
+        let (most, excess) = (self.0.bytes_max, self.beyond_mark());
         let lists = join_all(workers.iter().map(|worker| worker.largest(excess))).await;
         let clients = lists.into_iter().enumerate().flat_map(|(at, list)| {
             list.into_iter().map(move |holder| Holder {
@@ -152,7 +162,8 @@ impl Budget {
             })
         });
         let others = servers.iter().flat_map(|it| it.holders(Victim::Http));
-        let chosen = choose_largest(clients.chain(others).collect(), excess);
+        let of_servers: usize = servers.iter().map(HttpConnections::count).sum();
+        let chosen = self.choose(clients.chain(others), admission.connections() + of_servers);
         for holder in &chosen {
             if let Victim::Http(task) = &holder.key {
                 task.abort();
@@ -174,6 +185,27 @@ impl Budget {
             );
             conditions::raise_for(SHOWN, BUDGET_EXCEEDED, "", cause);
         }
+    }
+
+    /// The bytes that have to go, so that an eighth of the budget is free.
+    fn beyond_mark(&self) -> usize {
+        let most = self.0.bytes_max;
+        self.bytes().saturating_sub(most - most / 8)
+    }
+
+    /// Chooses among some of this many connections. The sum is read again, because it may have fallen
+    /// while the workers answered.
+    ///
+    /// One with less than half of the average stays. If only such are left, the sum consists of bytes
+    /// that go by themselves: those of ledgers, and of clients that were closed already.
+    fn choose<K>(
+        &self,
+        holders: impl Iterator<Item = Holder<K>>,
+        connections: usize,
+    ) -> Vec<Holder<K>> {
+        let least = self.bytes().min(self.0.bytes_max) / connections.max(1) / 2;
+        let large = holders.filter(|holder| holder.bytes >= least);
+        choose_largest(large.collect(), self.beyond_mark())
     }
 
     pub(crate) fn bytes(&self) -> usize {
@@ -225,4 +257,35 @@ where
         bytes,
         _count: count,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use proto::time::Timestamp;
+
+    use super::*;
+
+    /// The sizes of the connections that are closed, beside `unowned` bytes in a budget of 800.
+    fn closed(sizes: &[usize], unowned: usize) -> Vec<usize> {
+        let budget = Budget::of(800);
+        let _all = budget.part(sizes.iter().sum::<usize>() + unowned);
+        let holders = sizes.iter().map(|&bytes| Holder {
+            bytes,
+            since: Timestamp(0),
+            key: (),
+        });
+        let chosen = budget.choose(holders, sizes.len());
+        chosen.iter().map(|holder| holder.bytes).collect()
+    }
+
+    #[test]
+    fn small_connections_are_not_closed_for_bytes_that_they_do_not_hold() {
+        assert_eq!(closed(&[4, 4, 4, 4], 900), [0; 0]);
+        assert_eq!(closed(&[4, 200, 4, 4], 900), [200]);
+    }
+
+    #[test]
+    fn small_connections_are_closed_if_they_fill_the_budget_themselves() {
+        assert_eq!(closed(&[10; 81], 0), [10; 11]);
+    }
 }

@@ -274,7 +274,11 @@ async fn serve(
     let of_workers = workers.iter().map(worker::Handle::access).collect();
     let (of_clients, of_backends) = (HttpConnections::default(), HttpConnections::default());
     let servers = vec![of_clients.clone(), of_backends.clone()];
-    background.spawn(budget.clone().enforce(of_workers, servers));
+    background.spawn(
+        budget
+            .clone()
+            .enforce(of_workers, servers, mesh.admission()),
+    );
     let routes = Arc::new(server::Routes::new(frontends.clone(), context));
     let mailboxes: Vec<_> = workers.iter().map(worker::Handle::mailbox).collect();
     for frontend in frontends.iter() {

@@ -14,6 +14,8 @@ pub(crate) use memory::{Charge, serve_backend};
 #[derive(Debug)]
 pub(crate) struct Load {
     requests: AtomicUsize,
+    /// Those of them that wait for the body of a client.
+    bodies: AtomicUsize,
     /// Streams over HTTP/2 that a worker owns.
     streams: AtomicUsize,
     /// All requests so far.
@@ -21,7 +23,7 @@ pub(crate) struct Load {
     /// Successful reads from the client.
     reads: AtomicUsize,
     opened_at: Instant,
-    /// When the last request or stream ended, in milliseconds since `opened_at`.
+    /// When the last request or stream ended, or the last body began, in milliseconds since `opened_at`.
     idle_since_ms: AtomicU64,
     /// Shared: the connections of the server that have streams.
     with_streams: Arc<AtomicUsize>,
@@ -35,10 +37,15 @@ pub(crate) struct LoadGuard {
     is_stream: bool,
 }
 
+/// Counts one body that is arriving until it is dropped.
+#[derive(Debug)]
+pub(crate) struct BodyGuard(Arc<Load>);
+
 impl Load {
     pub(crate) fn new(with_streams: Arc<AtomicUsize>, budget: Budget) -> Arc<Self> {
         Arc::new(Self {
             requests: AtomicUsize::new(0),
+            bodies: AtomicUsize::new(0),
             streams: AtomicUsize::new(0),
             served: AtomicUsize::new(0),
             reads: AtomicUsize::new(0),
@@ -73,6 +80,13 @@ impl Load {
         }
     }
 
+    /// A pending request waits for its body.
+    fn body(self: &Arc<Self>) -> BodyGuard {
+        self.note_activity();
+        self.bodies.fetch_add(1, Ordering::Relaxed);
+        BodyGuard(Arc::clone(self))
+    }
+
     pub(crate) fn is_idle(&self) -> bool {
         let are_none = |count: &AtomicUsize| count.load(Ordering::Relaxed) == 0;
         are_none(&self.requests) && are_none(&self.streams)
@@ -93,18 +107,30 @@ impl Load {
         self.reads.load(Ordering::Relaxed)
     }
 
-    /// Since when nothing is pending. `None`: something is.
-    pub(crate) fn idle_since(&self) -> Option<Instant> {
+    /// Since when the connection is idle, or only waits for bodies. `None`: the server has work for it.
+    pub(crate) fn waits_for_client_since(&self) -> Option<Instant> {
+        let count = |count: &AtomicUsize| count.load(Ordering::Relaxed);
+        let waits = count(&self.requests) <= count(&self.bodies) && count(&self.streams) == 0;
         let idle_after = Duration::from_millis(self.idle_since_ms.load(Ordering::Relaxed));
-        self.is_idle().then(|| self.opened_at + idle_after)
+        waits.then(|| self.opened_at + idle_after)
+    }
+
+    fn note_activity(&self) {
+        let idle_since_ms = self.opened_at.elapsed().as_millis() as u64;
+        self.idle_since_ms.store(idle_since_ms, Ordering::Relaxed);
+    }
+}
+
+impl Drop for BodyGuard {
+    fn drop(&mut self) {
+        self.0.bodies.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
 impl Drop for LoadGuard {
     fn drop(&mut self) {
         let load = &self.load;
-        let idle_since_ms = load.opened_at.elapsed().as_millis() as u64;
-        load.idle_since_ms.store(idle_since_ms, Ordering::Relaxed);
+        load.note_activity();
         if !self.is_stream {
             load.requests.fetch_sub(1, Ordering::Relaxed);
         } else if load.streams.fetch_sub(1, Ordering::Relaxed) == 1 {

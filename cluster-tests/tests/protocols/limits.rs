@@ -348,6 +348,23 @@ async fn silent_connections_keep_no_client_out() -> Result<()> {
     Ok(())
 }
 
+#[tokio::test]
+async fn unfinished_bodies_keep_no_client_out() -> Result<()> {
+    const BEGUN: &[u8] =
+        b"POST /app/app-key/emulation HTTP/1.1\r\nhost: x\r\ncontent-length: 100\r\n\r\n{";
+    // At most 64 connections may be without a client.
+    let server = Dev::start_with_files(1_024).await?;
+    let mut slow = Vec::new();
+    for _ in 0..150 {
+        let mut stream = TcpStream::connect(&server.clients).await?;
+        stream.write_all(BEGUN).await?;
+        slow.push(stream);
+    }
+    Bystander::join(&server).await?.is_served(&server).await?;
+    assert!(limited(&server, "connections").await? >= 80.0);
+    Ok(())
+}
+
 /// Load balancers keep connections open for their next request.
 #[tokio::test]
 async fn idle_connections_end_when_the_configuration_says_so() -> Result<()> {

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
 use bytes::Bytes;
 
-use super::Load;
+use super::{BodyGuard, Load};
 use crate::budget::{self, Budget};
 
 /// The memory of a piece of output in the HTTP library, without its bytes.
@@ -142,6 +142,11 @@ impl Charge {
     /// One without bytes, for the request that is being answered.
     pub(crate) fn of_request() -> Option<Self> {
         REQUEST.try_with(|request| request.load.charge(0)).ok()
+    }
+
+    /// Its request waits for a body, so a full server may close the connection.
+    pub(crate) fn await_body(&self) -> BodyGuard {
+        self.load.body()
     }
 
     pub(crate) fn add(&mut self, bytes: usize) {

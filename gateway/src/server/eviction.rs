@@ -43,11 +43,11 @@ impl HttpConnections {
     }
 
     /// The server has its `most` connections, and new ones wait in the kernel's queue. Closes some of
-    /// those that have been idle longest. Returns how many.
+    /// those that have waited longest for their clients. Returns how many.
     pub(super) fn make_room(&self, now: Instant, most: usize) -> u64 {
         let mut all = self.all();
         let idle = all.iter().filter_map(|(id, idler)| {
-            let since = idler.load.idle_since()?;
+            let since = idler.load.waits_for_client_since()?;
             (now.duration_since(since) >= IDLE_AT_LEAST).then_some((since, *id))
         });
         let mut idle: Vec<(Instant, Id)> = idle.collect();
@@ -59,6 +59,10 @@ impl HttpConnections {
             }
         }
         idle.len() as u64
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.all().len()
     }
 
     /// The connections that hold more than their idle size. `key` takes the handle that closes one.
