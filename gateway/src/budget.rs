@@ -98,7 +98,8 @@ impl Budget {
         self.0.bytes_max / 11 * 4
     }
 
-    /// Admits such bytes, if the budget has free room. They cannot be closed, so they displace nobody.
+    /// Reserves bytes beyond a ledger's limit. They must fit into the free budget, because closing
+    /// connections cannot reclaim them.
     pub(crate) fn admit_excess(&self, bytes: usize) -> bool {
         let add = |sum: usize| Some(sum + bytes).filter(|sum| *sum <= self.excess_max());
         self.bytes().saturating_add(bytes) <= self.0.bytes_max
