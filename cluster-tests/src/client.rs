@@ -306,6 +306,22 @@ impl Pusher {
         Ok(())
     }
 
+    /// Subscribes to many channels at once, and waits for all acknowledgements.
+    pub async fn subscribe_all(&mut self, channels: &[String]) -> Result<()> {
+        for channel in channels {
+            self.send(&json!({ "event": "pusher:subscribe", "data": { "channel": channel } }))
+                .await?;
+        }
+        for _ in channels {
+            let frame = self.frame().await?;
+            ensure!(
+                frame["event"] == "pusher_internal:subscription_succeeded",
+                "{frame}"
+            );
+        }
+        Ok(())
+    }
+
     /// The next frame, if it is this event. The referee learns the result.
     async fn expect(&mut self, requests: Requests, event: &str) -> Result<Value> {
         let (began, frame) = (Instant::now(), self.frame().await);

@@ -1,10 +1,10 @@
 //! Shell: the [budget](crate::core::memory) that the workers, the edge, the HTTP server and the ledgers
-//! share. Each adds its bytes to one sum. Beyond the budget no client is read, and one task closes the
-//! largest connections. Closing needs no room, so this cannot deadlock.
+//! share. Each adds its bytes to one sum. Beyond the budget only small inputs are read, and one task
+//! closes the largest connections. Closing needs no room, so this cannot deadlock.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 
 use crate::admission::SharedAdmission;
-use crate::core::memory::{Holder, choose_largest};
+use crate::core::memory::{Holder, Pressure, Shares};
 use crate::server::HttpConnections;
 use crate::worker::Access;
 
@@ -34,6 +34,7 @@ pub(crate) struct Budget(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     bytes_max: usize,
+    excess_max: usize,
     bytes: AtomicUsize,
     /// The part that requests hold beyond their ledgers.
     excess: AtomicUsize,
@@ -57,9 +58,10 @@ pub(crate) struct Part {
 }
 
 impl Budget {
-    pub(crate) fn new(bytes_max: usize, gauge: IntGauge) -> Self {
+    pub(crate) fn new(shares: Shares, gauge: IntGauge) -> Self {
         Self(Arc::new(Shared {
-            bytes_max,
+            bytes_max: shares.budget_bytes,
+            excess_max: shares.excess_bytes,
             bytes: AtomicUsize::new(0),
             excess: AtomicUsize::new(0),
             gauge,
@@ -70,7 +72,12 @@ impl Budget {
 
     #[cfg(test)]
     pub(crate) fn of(bytes_max: usize) -> Self {
-        Self::new(bytes_max, IntGauge::new("bytes", "Bytes.").unwrap())
+        let shares = Shares {
+            budget_bytes: bytes_max,
+            excess_bytes: bytes_max / 11 * 4,
+            ..Shares::of(None)
+        };
+        Self::new(shares, IntGauge::new("bytes", "Bytes.").unwrap())
     }
 
     /// A part that begins with this many bytes.
@@ -93,19 +100,21 @@ impl Budget {
         }
     }
 
-    /// Most bytes that all requests may hold beyond their ledgers: a quarter of the gateway's memory.
-    pub(crate) fn excess_max(&self) -> usize {
-        self.0.bytes_max / 11 * 4
+    pub(crate) fn pressure(&self) -> Pressure {
+        Pressure {
+            bytes: self.bytes(),
+            bytes_max: self.0.bytes_max,
+            excess_max: self.0.excess_max,
+        }
     }
 
-    /// Reserves bytes beyond a ledger's limit. They must fit into the free budget, because closing
-    /// connections cannot reclaim them.
+    /// Reserves bytes beyond a ledger's limit, if the budget [admits](Pressure::admits_excess) them.
     pub(crate) fn admit_excess(&self, bytes: usize) -> bool {
-        let add = |sum: usize| Some(sum + bytes).filter(|sum| *sum <= self.excess_max());
-        self.bytes().saturating_add(bytes) <= self.0.bytes_max
-            && (self.0.excess)
-                .fetch_update(Ordering::SeqCst, Ordering::SeqCst, add)
-                .is_ok()
+        let pressure = self.pressure();
+        let add = |sum| pressure.admits_excess(sum, bytes).then_some(sum + bytes);
+        (self.0.excess)
+            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, add)
+            .is_ok()
     }
 
     pub(crate) fn release_excess(&self, bytes: usize) {
@@ -130,15 +139,20 @@ impl Budget {
         servers: Vec<HttpConnections>,
         admission: SharedAdmission,
     ) {
+        let mut exceeded_since = None;
         loop {
             while !self.is_exceeded() {
+                exceeded_since = None;
                 self.0.relieved.notify_waiters();
                 self.0.exceeded.notified().await;
             }
-            self.close_largest(&workers, &servers, &admission).await;
+            let lasted = exceeded_since.get_or_insert_with(Instant::now).elapsed();
+            self.close_largest(&workers, &servers, &admission, lasted)
+                .await;
             for _ in 0..PAUSES_MAX {
                 tokio::time::sleep(PAUSE).await;
                 if !self.is_exceeded() {
+                    exceeded_since = None;
                     self.0.relieved.notify_waiters();
                     break;
                 }
@@ -152,8 +166,9 @@ impl Budget {
         workers: &[Access],
         servers: &[HttpConnections],
         admission: &SharedAdmission,
+        lasted: Duration,
     ) {
-        let (most, excess) = (self.0.bytes_max, self.beyond_mark());
+        let excess = self.pressure().beyond_mark();
         let lists = join_all(workers.iter().map(|worker| worker.largest(excess))).await;
         let clients = lists.into_iter().enumerate().flat_map(|(at, list)| {
             list.into_iter().map(move |holder| Holder {
@@ -164,7 +179,9 @@ impl Budget {
         });
         let others = servers.iter().flat_map(|it| it.holders(Victim::Http));
         let of_servers: usize = servers.iter().map(HttpConnections::count).sum();
-        let chosen = self.choose(clients.chain(others), admission.connections() + of_servers);
+        let connections = admission.connections() + of_servers;
+        // The sum may have fallen while the workers answered.
+        let chosen = (self.pressure()).choose(clients.chain(others), connections, lasted);
         for holder in &chosen {
             if let Victim::Http(task) = &holder.key {
                 task.abort();
@@ -179,34 +196,18 @@ impl Budget {
         });
         join_all(closing).await;
         if let Some(last) = chosen.last() {
-            let cause = format!(
-                "its clients have filled {} MiB; it has closed those that held about {} KiB or more",
-                most >> 20,
-                last.bytes >> 10,
-            );
-            conditions::raise_for(SHOWN, BUDGET_EXCEEDED, "", cause);
+            self.report_closing(last.bytes);
         }
     }
 
-    /// The bytes that have to go, so that an eighth of the budget is free.
-    fn beyond_mark(&self) -> usize {
-        let most = self.0.bytes_max;
-        self.bytes().saturating_sub(most - most / 8)
-    }
-
-    /// Chooses among some of this many connections. The sum is read again, because it may have fallen
-    /// while the workers answered.
-    ///
-    /// One with less than half of the average stays. If only such are left, the sum consists of bytes
-    /// that go by themselves: those of ledgers, and of clients that were closed already.
-    fn choose<K>(
-        &self,
-        holders: impl Iterator<Item = Holder<K>>,
-        connections: usize,
-    ) -> Vec<Holder<K>> {
-        let least = self.bytes().min(self.0.bytes_max) / connections.max(1) / 2;
-        let large = holders.filter(|holder| holder.bytes >= least);
-        choose_largest(large.collect(), self.beyond_mark())
+    /// Connections of this size or more were closed.
+    pub(crate) fn report_closing(&self, least: usize) {
+        let cause = format!(
+            "its clients have filled {} MiB; it has closed those that held about {} KiB or more",
+            self.0.bytes_max >> 20,
+            least >> 10,
+        );
+        conditions::raise_for(SHOWN, BUDGET_EXCEEDED, "", cause);
     }
 
     pub(crate) fn bytes(&self) -> usize {
@@ -258,35 +259,4 @@ where
         bytes,
         _count: count,
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use proto::time::Timestamp;
-
-    use super::*;
-
-    /// The sizes of the connections that are closed, beside `unowned` bytes in a budget of 800.
-    fn closed(sizes: &[usize], unowned: usize) -> Vec<usize> {
-        let budget = Budget::of(800);
-        let _all = budget.part(sizes.iter().sum::<usize>() + unowned);
-        let holders = sizes.iter().map(|&bytes| Holder {
-            bytes,
-            since: Timestamp(0),
-            key: (),
-        });
-        let chosen = budget.choose(holders, sizes.len());
-        chosen.iter().map(|holder| holder.bytes).collect()
-    }
-
-    #[test]
-    fn small_connections_are_not_closed_for_bytes_that_they_do_not_hold() {
-        assert_eq!(closed(&[4, 4, 4, 4], 900), [0; 0]);
-        assert_eq!(closed(&[4, 200, 4, 4], 900), [200]);
-    }
-
-    #[test]
-    fn small_connections_are_closed_if_they_fill_the_budget_themselves() {
-        assert_eq!(closed(&[10; 81], 0), [10; 11]);
-    }
 }

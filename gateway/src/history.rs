@@ -151,17 +151,23 @@ impl Histories {
             let (histories, callers) = (self.clone(), Arc::clone(callers));
             // A task, because the first caller may leave.
             tokio::spawn(async move {
-                while let Some(waiting) = callers.take(&read) {
+                while let Some(mut waiting) = callers.take(&read) {
                     // A crowd shares the page of a rewind, and its room. Other callers have reserved theirs.
                     let mut room = histories.answers.reservation(&read.key.app, Party::Clients);
-                    let page = if is_rewind && answers::reserve_page(&mut room).await.is_err() {
-                        Err(ErrorCode::Overloaded)
-                    } else {
+                    let has_room = tokio::select! {
+                        biased;
+                        () = all_left(&mut waiting) => continue,
+                        reserved = answers::reserve_page(&mut room), if is_rewind => reserved.is_ok(),
+                        () = std::future::ready(()), if !is_rewind => true,
+                    };
+                    let page = if has_room {
                         histories.reads.inc();
                         histories
                             .mesh
                             .query(None, QueryKind::Read(read.clone()))
                             .await
+                    } else {
+                        Err(ErrorCode::Overloaded)
                     };
                     let result = page.and_then(|answer| match answer {
                         QueryAnswer::History(page) => {
@@ -183,6 +189,13 @@ impl Histories {
             });
         }
         answer.await.unwrap_or(Err(ErrorCode::Unavailable))
+    }
+}
+
+/// Returns when no caller waits any more.
+async fn all_left<T>(callers: &mut [Caller<T>]) {
+    for caller in callers {
+        caller.closed().await;
     }
 }
 

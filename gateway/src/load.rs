@@ -6,6 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use tokio::sync::Notify;
+
 use crate::budget::Budget;
 use memory::Memory;
 pub(crate) use memory::{Charge, serve_backend};
@@ -27,6 +29,7 @@ pub(crate) struct Load {
     idle_since_ms: AtomicU64,
     /// Shared: the connections of the server that have streams.
     with_streams: Arc<AtomicUsize>,
+    asked_to_end: Notify,
     memory: Memory,
 }
 
@@ -52,6 +55,7 @@ impl Load {
             opened_at: Instant::now(),
             idle_since_ms: AtomicU64::new(0),
             with_streams,
+            asked_to_end: Notify::new(),
             memory: Memory::new(budget),
         })
     }
@@ -113,6 +117,20 @@ impl Load {
         let waits = count(&self.requests) <= count(&self.bodies) && count(&self.streams) == 0;
         let idle_after = Duration::from_millis(self.idle_since_ms.load(Ordering::Relaxed));
         waits.then(|| self.opened_at + idle_after)
+    }
+
+    /// Whether a client without streams has used the connection for more than one request.
+    pub(crate) fn is_reused_by_client(&self) -> bool {
+        self.served() > 1 && self.streams.load(Ordering::Relaxed) == 0 && !self.serves_backend()
+    }
+
+    /// Lets the connection end after the requests that have begun.
+    pub(crate) fn ask_to_end(&self) {
+        self.asked_to_end.notify_one();
+    }
+
+    pub(crate) async fn asked_to_end(&self) {
+        self.asked_to_end.notified().await;
     }
 
     fn note_activity(&self) {

@@ -280,10 +280,9 @@ impl Mesh {
         while let Some(mail) = next {
             inputs += mail.inputs();
             match mail {
-                Mail::Input(input, caller) => {
-                    if let Some((ticket, caller)) = caller {
-                        self.callers.insert(ticket, caller);
-                    }
+                Mail::News(input, _place) => self.take_input(now, input, effects),
+                Mail::Input(input, ticket, caller) => {
+                    self.callers.insert(ticket, caller);
                     self.take_input(now, input, effects);
                 }
                 Mail::Orders(first, orders, backend) => {

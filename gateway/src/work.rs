@@ -115,7 +115,7 @@ impl Reservation {
                 false => Poll::Pending,
             });
             admitted.await;
-            if before + bytes - self.entry.bytes() > self.shared.budget.excess_max() {
+            if before + bytes - self.entry.bytes() > self.shared.budget.pressure().excess_max {
                 return Err(NoRoom::TooLarge);
             }
             cause = NoRoom::Full;

@@ -7,6 +7,7 @@
 //! Each connection has a small task that waits for input. All of them share one read
 //! buffer. While a socket is full, a second task waits for room.
 
+mod lookups;
 mod mailbox;
 mod recording;
 mod socket;
@@ -40,8 +41,8 @@ pub(crate) use tasks::Access;
 use tasks::Worker;
 pub(crate) use tls::Encryption;
 
-/// Connections that may wait for a worker.
-const ACCEPTS: usize = 1_024;
+/// Connections that may wait for a worker. They count in no budget; further ones wait at the HTTP server.
+const ACCEPTS: usize = 64;
 /// How often the worker looks after its connections.
 const TICK: Duration = Duration::from_secs(1);
 /// How soon a worker tries again after the mailbox of the mesh was full.
@@ -251,7 +252,7 @@ async fn run(
                 }
             }
             Ok(()) = restarts.changed() => worker.restart(*restarts.borrow()),
-            Some(mut takeover) = takeovers.recv() => {
+            Some(mut takeover) = worker.next_takeover(&mut takeovers) => {
                 if restarts.borrow().is_some() {
                     takeover.client.refuse_for_restart();
                 }

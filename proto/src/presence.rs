@@ -4,7 +4,6 @@
 //! the channel, with offsets like publications. The roster is the sum of these entries, and
 //! each process that needs it computes its own copy.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -12,6 +11,9 @@ use serde::{Deserialize, Serialize};
 use crate::id::ConnectionId;
 use crate::position::Position;
 use crate::shard::Fence;
+pub use users::Users;
+
+mod users;
 
 /// Longest user id, in bytes.
 pub const USER_BYTES_MAX: usize = 128;
@@ -100,86 +102,6 @@ impl Change {
             Self::Came { member, .. } => member.user.info.as_deref(),
             Self::Went { info, .. } => info.as_deref(),
         }
-    }
-}
-
-/// The users of a channel by id, each with the information that its first connection gave.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Users {
-    by_id: BTreeMap<Arc<str>, Option<Arc<str>>>,
-    bytes: usize,
-}
-
-/// The memory of a user in a list.
-fn listed_bytes(id: &str, info: Option<&str>) -> usize {
-    96 + id.len() + info.map_or(0, str::len)
-}
-
-impl Users {
-    /// Applies a change. Returns whether the set of users has changed.
-    pub fn apply(&mut self, change: &Change) -> bool {
-        match change {
-            Change::Came { member, .. } => self.insert(&member.user),
-            Change::Went { user, is_last, .. } => *is_last && self.remove(user),
-        }
-    }
-
-    /// Adds a user, unless it is present.
-    pub fn insert(&mut self, user: &User) -> bool {
-        let is_new = !self.by_id.contains_key(&user.id);
-        if is_new {
-            self.bytes += listed_bytes(&user.id, user.info.as_deref());
-            self.by_id.insert(Arc::clone(&user.id), user.info.clone());
-        }
-        is_new
-    }
-
-    /// Removes a user.
-    pub fn remove(&mut self, id: &str) -> bool {
-        let info = self.by_id.remove(id);
-        self.bytes -= info
-            .as_ref()
-            .map_or(0, |it| listed_bytes(id, it.as_deref()));
-        info.is_some()
-    }
-
-    /// The memory of the list.
-    pub fn bytes(&self) -> usize {
-        self.bytes
-    }
-
-    /// Whether a user is present.
-    pub fn contains(&self, id: &str) -> bool {
-        self.by_id.contains_key(id)
-    }
-
-    /// Number of users.
-    pub fn len(&self) -> usize {
-        self.by_id.len()
-    }
-
-    /// Whether there are no users.
-    pub fn is_empty(&self) -> bool {
-        self.by_id.is_empty()
-    }
-
-    /// The users, in order of their ids.
-    pub fn iter(&self) -> impl Iterator<Item = User> {
-        self.by_id.iter().map(|(id, info)| User {
-            id: Arc::clone(id),
-            info: info.clone(),
-        })
-    }
-}
-
-impl FromIterator<User> for Users {
-    fn from_iter<T: IntoIterator<Item = User>>(users: T) -> Self {
-        let by_id = BTreeMap::from_iter(users.into_iter().map(|user| (user.id, user.info)));
-        let sizes = by_id
-            .iter()
-            .map(|(id, info)| listed_bytes(id, info.as_deref()));
-        let bytes = sizes.sum();
-        Self { by_id, bytes }
     }
 }
 

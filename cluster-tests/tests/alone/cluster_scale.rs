@@ -13,7 +13,6 @@ use cluster_tests::memory::without_caches;
 use cluster_tests::process::Dev;
 use cluster_tests::{eventually, pace};
 use futures_util::future::try_join_all;
-use serde_json::json;
 
 /// Channels per connection.
 const PER_CONNECTION: usize = 200;
@@ -101,18 +100,8 @@ async fn follow(cluster: &Cluster, from: usize, until: usize) -> Result<Vec<Push
 
 async fn connect(gateway: &Dev, channels: Range<usize>) -> Result<Pusher> {
     let mut client = Pusher::connect(gateway).await?;
-    for number in channels.clone() {
-        let data = json!({ "channel": format!("room-{number}") });
-        let subscribe = json!({ "event": "pusher:subscribe", "data": data });
-        client.send(&subscribe).await?;
-    }
-    for _ in channels {
-        let frame = client.frame().await?;
-        ensure!(
-            frame["event"] == "pusher_internal:subscription_succeeded",
-            "{frame}"
-        );
-    }
+    let names = Vec::from_iter(channels.map(|number| format!("room-{number}")));
+    client.subscribe_all(&names).await?;
     Ok(client)
 }
 

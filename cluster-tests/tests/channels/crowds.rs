@@ -2,6 +2,8 @@
 
 mod behaviours;
 mod broadcasts;
+mod bursts;
+mod scripts;
 
 use std::time::Duration;
 
@@ -25,6 +27,8 @@ use crate::observation::node_conditions::status_says;
 use behaviours::{Behaviour, OverTls, bearer};
 
 const MIB: usize = 1 << 20;
+/// What a limit of 128 MiB leaves beside the program itself, which is larger in a debug build.
+const DIVIDED: usize = 96 * MIB;
 const COUNTED: &str = "dunlin_client_memory_bytes";
 /// Each history has this many messages of this size.
 const HISTORY: (usize, usize) = (11, 20_000);
@@ -65,6 +69,12 @@ async fn settled(gateway: &Dev) -> usize {
         (counted().await? == before).then_some(before as usize)
     };
     eventually_within(Duration::from_secs(60), "the memory settles", is_settled).await
+}
+
+/// Waits until a crowd that has left is not counted any more.
+async fn forgotten(gateway: &Dev) {
+    let is_small = async || (metric(gateway, COUNTED, &[]).await.ok()? < MIB as f64).then_some(());
+    eventually_within(Duration::from_secs(60), "the crowd is forgotten", is_small).await;
 }
 
 /// Starts the gateway again, and lets this many clients `begin`. Returns whether their memory is counted.
@@ -139,8 +149,6 @@ async fn no_behaviour_holds_more_memory_than_is_counted() -> Result<()> {
 
 #[tokio::test]
 async fn a_drawn_crowd_loses_its_largest_connections_and_others_are_served() -> Result<()> {
-    /// What the limit leaves beside the program itself, which is larger in a debug build.
-    const DIVIDED: usize = 96 * MIB;
     let cluster = start(&["--memory-limit", "128MiB", "--workers", "2"]).await?;
     let gateway = cluster.gateway("g1");
     let histories = fill(gateway, 8).await?;
@@ -152,9 +160,13 @@ async fn a_drawn_crowd_loses_its_largest_connections_and_others_are_served() -> 
     let (mut random, mut clients) = (StdRng::seed_from_u64(seed), JoinSet::new());
     for number in 0..if is_soak() { 5_000 } else { 400 } {
         let behaviour = Behaviour::ALL.choose(&mut random).context("a behaviour")?;
-        behaviour
+        // The gateway may close a client before it has begun.
+        if let Err(error) = behaviour
             .begin((gateway, number), &histories, &mut clients)
-            .await?;
+            .await
+        {
+            println!("{behaviour:?}: {error:#}");
+        }
     }
     let mut newcomer = Pusher::connect(gateway).await?;
     newcomer.subscribe("room").await?;
@@ -177,14 +189,9 @@ async fn a_drawn_crowd_loses_its_largest_connections_and_others_are_served() -> 
         check_peak(gateway, 128)?;
     }
 
+    drop((resident, newcomer, reader));
     clients.shutdown().await;
-    let is_small = async || (metric(gateway, COUNTED, &[]).await.ok()? < MIB as f64).then_some(());
-    eventually_within(
-        Duration::from_secs(60),
-        "the crowd is not counted any more",
-        is_small,
-    )
-    .await;
+    forgotten(gateway).await;
     Ok(())
 }
 
@@ -213,6 +220,28 @@ async fn slow_requests_keep_no_room_from_other_clients_of_their_app() -> Result<
     let read = request(&gateway.clients, "GET", &history, &token, "").await?;
     assert_eq!(read.status, 200, "{}", read.body);
     assert!(settled(gateway).await > 16 * MIB);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_client_recovers_ten_megabytes_with_its_connect_command() -> Result<()> {
+    let cluster = start(&[]).await?;
+    let gateway = cluster.gateway("g1");
+    let histories = fill(gateway, 50).await?;
+    let wish = |epoch| json!({ "recover": true, "epoch": epoch, "offset": 1 });
+    let subs = Value::from_iter(
+        histories
+            .iter()
+            .map(|(it, epoch)| (it.clone(), wish(epoch))),
+    );
+    let mut client = Pusher::open(gateway, &format!("/app/{KEY}/connection/websocket")).await?;
+    client
+        .send(&json!({ "id": 1, "connect": { "subs": subs } }))
+        .await?;
+    let (data, mut left) = ("x".repeat(HISTORY.1), histories.len() * (HISTORY.0 - 1));
+    while left > 0 {
+        left -= client.text().await?.matches(&data).count();
+    }
     Ok(())
 }
 

@@ -11,9 +11,6 @@ pub struct Budget {
     waiting: usize,
     /// The bytes of answers since the last flush, which are not counted as waiting yet.
     unflushed: usize,
-    /// The limit is exceeded, but all connections with waiting bytes are being closed already.
-    /// Set to avoid another search, which is expensive.
-    is_in_vain: bool,
 }
 
 impl Budget {
@@ -23,7 +20,6 @@ impl Budget {
             max,
             waiting: 0,
             unflushed: 0,
-            is_in_vain: false,
         }
     }
 
@@ -52,19 +48,19 @@ impl Budget {
         (self.max / OUTBOX_SHARE).saturating_sub(self.unflushed)
     }
 
-    /// Whether connections must be closed.
-    pub fn is_exceeded(&self) -> bool {
-        self.waiting > self.max && !self.is_in_vain
+    /// Whether this many bytes more may wait. A single answer may, because its socket takes a part.
+    pub fn fits(&self, bytes: usize) -> bool {
+        self.waiting == 0 || self.waiting + bytes <= self.max
     }
 
-    /// Allows another search. Call it once in a while.
-    pub fn look_again(&mut self) {
-        self.is_in_vain = false;
+    /// Whether connections must be closed.
+    pub fn is_exceeded(&self) -> bool {
+        self.waiting > self.max
     }
 
     /// Chooses the connections to close, so that an eighth of the limit becomes free. Takes and
     /// returns the waiting bytes of each connection with its key.
-    pub fn relieve<K: Ord>(&mut self, slow: impl Iterator<Item = (usize, K)>) -> Vec<(usize, K)> {
+    pub fn relieve<K: Ord>(&self, slow: impl Iterator<Item = (usize, K)>) -> Vec<(usize, K)> {
         let mut excess = self.waiting.saturating_sub(self.max - self.max / 8);
         let mut slow: Vec<(usize, K)> = slow.collect();
         slow.sort_unstable();
@@ -73,9 +69,7 @@ impl Budget {
             excess = excess.saturating_sub(*bytes);
             goes
         };
-        let go: Vec<_> = slow.into_iter().rev().take_while(goes).collect();
-        self.is_in_vain = go.is_empty();
-        go
+        slow.into_iter().rev().take_while(goes).collect()
     }
 }
 
@@ -99,16 +93,5 @@ mod tests {
         assert_eq!(budget.relieve(little()), [(100, 0), (50, 3)]);
         budget.recount(&mut counted[1], 10);
         assert_eq!((budget.waiting(), budget.is_exceeded()), (460, false));
-    }
-
-    #[test]
-    fn a_search_without_result_is_not_repeated() {
-        let mut budget = Budget::new(800);
-        budget.recount(&mut 0, 900);
-        assert!(budget.is_exceeded());
-        assert_eq!(budget.relieve::<u8>(std::iter::empty()), []);
-        assert!(!budget.is_exceeded(), "all are being disconnected");
-        budget.look_again();
-        assert!(budget.is_exceeded());
     }
 }

@@ -61,6 +61,7 @@ use uplinks::Uplinks;
 mod allowances;
 mod asking;
 mod beats;
+mod by_app;
 mod channels;
 mod cluster;
 mod context;
@@ -274,7 +275,15 @@ impl Edge {
                 grace,
             } => match grace {
                 None => self.exit(now, key, connection, effects),
-                Some(grace) => self.timers.set(now + grace, Timer::Exit(key, connection)),
+                Some(grace) => {
+                    let member = (key, connection);
+                    self.uplinks
+                        .change(now, self.owners.of(&member.0), effects, |_, members| {
+                            members.begin_grace(&member);
+                        });
+                    let (key, connection) = member;
+                    self.timers.set(now + grace, Timer::Exit(key, connection));
+                }
             },
             Input::Counts { worker, counts } => {
                 for (key, count) in counts {
@@ -436,6 +445,9 @@ impl Edge {
     /// The bytes that count against the [budget](crate::memory).
     pub fn memory(&self) -> usize {
         self.channels.followed_bytes()
+            + self.joins.bytes()
+            + self.uplinks.member_bytes()
+            + self.timers.len() * 2 * size_of::<(Timestamp, u64, Timer)>()
     }
 
     /// The number of channels with a subscriber at any worker, without the internal ones.
@@ -647,6 +659,8 @@ impl Edge {
             .tick(now, self.cluster.format, &self.owners, effects);
         self.tick_links(now, effects);
         self.allowances.tick(now);
+        self.joins.shrink();
+        self.timers.shrink();
         self.send_joins(now, quota, effects);
         self.inspections.tick(now, effects);
         if self.beats.is_due(now) {

@@ -9,7 +9,7 @@ use proto::message::{HistoryPage, PAGE_MESSAGES_MAX, Read, ReadFrom};
 use proto::position::{Epoch, Offset, Position};
 use proto::rules::ChannelRules;
 
-use crate::broadcast::Broadcast;
+use crate::broadcast::{Broadcast, PLACE_BYTES};
 
 /// The messages from before its subscription that a client wants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -110,6 +110,12 @@ impl Rewound {
             broadcasts: broadcasts.collect(),
             end: page.position,
         }
+    }
+
+    /// Its memory.
+    pub fn bytes(&self) -> usize {
+        let places = self.broadcasts.iter().map(|it| it.places());
+        places.sum::<usize>() * PLACE_BYTES
     }
 }
 

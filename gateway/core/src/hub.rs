@@ -346,8 +346,6 @@ impl Hub {
         let used = self.connections.iter().rposition(|links| !links.is_empty());
         self.connections.truncate(used.map_or(0, |last| last + 1));
         self.connections.shrink_to_fit();
-        self.channels.shrink_to_fit();
-        self.indices.shrink_to_fit();
     }
 
     /// The edge follows a channel. Its subscribers must be acknowledged. `None`: the answer

@@ -7,15 +7,19 @@
 //! Queues and windows have fixed shares beside the budget, and an eighth is left for the allocator.
 //! With much memory, each buffer has a size beyond which it would only add delay.
 
-use std::cmp::Reverse;
-
-use proto::time::Timestamp;
-
 use crate::broadcast::PLACE_BYTES;
 use crate::fanout::WAITING_MAX;
+pub(crate) use relief::Growth;
+pub use relief::{Holder, Pressure, choose_largest};
+
+mod relief;
 
 const KIB: usize = 1_024;
 const MIB: usize = 1_024 * KIB;
+
+/// What a crowd takes beyond the budget at any size of the gateway: the allocator keeps the pages that
+/// were freed within the last second, and closing lags behind the steps that are under way.
+const SLACK_BYTES: usize = 24 * MIB;
 
 /// Memory of an idle client, with its socket in the kernel.
 pub const CLIENT_BYTES: usize = 6 * KIB;
@@ -28,32 +32,16 @@ pub(crate) const CONNECTION_BYTES: usize = 4 * KIB;
 pub(crate) const SUBSCRIPTION_BYTES: usize = 96;
 /// Memory of a channel at each worker that has subscribers, without its name.
 pub(crate) const WORKER_CHANNEL_BYTES: usize = 448;
+/// Memory of a membership at its worker and at the edge, without its user.
+pub(crate) const MEMBER_BYTES: usize = 320;
 /// Memory of a channel at the edge, without its name and its content.
 pub(crate) const EDGE_CHANNEL_BYTES: usize = 576;
 /// Memory that members add to a channel at the edge, without their list.
 pub(crate) const PRESENCE_BYTES: usize = 3 * KIB;
 
-/// A connection that could be closed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Holder<K> {
-    /// Its own bytes, and an equal part of each of its channels.
-    pub bytes: usize,
-    /// When it was opened.
-    pub since: Timestamp,
-    /// Identifies it.
-    pub key: K,
-}
-
-/// The connections that have to go, so that this many bytes become free. Sizes are rounded down to a
-/// power of two, and the youngest of equals go first. So clients that return do not displace their equals.
-pub fn choose_largest<K>(mut all: Vec<Holder<K>>, mut excess: usize) -> Vec<Holder<K>> {
-    all.sort_by_key(|holder| Reverse((holder.bytes.checked_ilog2(), holder.since)));
-    let goes = |holder: &Holder<K>| {
-        let goes = excess > 0;
-        excess = excess.saturating_sub(holder.bytes);
-        goes
-    };
-    all.into_iter().take_while(goes).collect()
+/// The memory of a hash table with room for this many entries. An eighth of its places stays free.
+pub(crate) fn table_bytes<T>(capacity: usize) -> usize {
+    (capacity + capacity / 7) * (size_of::<T>() + 1)
 }
 
 /// The default limits of a gateway.
@@ -63,6 +51,8 @@ pub struct Shares {
     pub memory: Option<usize>,
     /// The budget for all clients and their channels.
     pub budget_bytes: usize,
+    /// The part of it that all requests may hold beyond their ledgers.
+    pub excess_bytes: usize,
     /// For channels that are still followed after their last subscriber has left.
     pub lingering_bytes: usize,
     /// For all idle clients.
@@ -87,7 +77,10 @@ impl Shares {
         let bytes = memory.unwrap_or(usize::MAX);
         Self {
             memory,
-            budget_bytes: bytes / 16 * 11,
+            budget_bytes: (bytes / 16 * 11)
+                .saturating_sub(SLACK_BYTES)
+                .max(bytes / 16 * 7),
+            excess_bytes: bytes / 4,
             lingering_bytes: bytes / 32,
             clients_bytes: bytes / 8 * 3,
             requests: (bytes / 8 / (32 * KIB)).clamp(64, 4_096),
@@ -149,23 +142,6 @@ mod tests {
             [1_536, 768, 512]
         );
         assert_eq!(places(992, 2), WAITING_MAX);
-    }
-
-    #[test]
-    fn the_largest_connections_go_and_of_equals_the_youngest() {
-        let holders = [(4_000, 9), (70_000, 1), (65_536, 2), (200_000, 0)];
-        let holder = |(key, (bytes, at))| Holder {
-            bytes,
-            since: Timestamp(at),
-            key,
-        };
-        let chosen = |excess| {
-            let all = (0..).zip(holders).map(holder).collect();
-            Vec::from_iter(choose_largest(all, excess).iter().map(|it| it.key))
-        };
-        assert_eq!(chosen(0), [0; 0]);
-        assert_eq!(chosen(200_001), [3, 2]);
-        assert_eq!(chosen(usize::MAX), [3, 2, 1, 0]);
     }
 
     #[test]

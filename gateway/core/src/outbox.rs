@@ -170,9 +170,10 @@ impl Outbox {
     }
 
     /// Drops everything except a frame that is partly written: the next frame must begin at
-    /// a frame boundary.
-    pub fn drop_unsent(&mut self) {
-        self.frames.truncate(usize::from(self.is_torn()));
+    /// a frame boundary. `keeps_first`: the first frame stays in any case.
+    pub fn drop_unsent(&mut self, keeps_first: bool) {
+        self.frames
+            .truncate(usize::from(keeps_first || self.is_torn()));
         self.bytes = self.frames.iter().map(Bytes::len).sum();
         self.mark = None;
         self.owed = 0;
@@ -208,12 +209,12 @@ mod tests {
         outbox.push(Bytes::from_static(b"first"));
         outbox.push(Bytes::from_static(b"second"));
         outbox.advance(2);
-        outbox.drop_unsent();
+        outbox.drop_unsent(false);
         outbox.push(Bytes::from_static(b"close"));
         assert_eq!(gathered(&outbox), b"rstclose");
         assert_eq!(outbox.bytes(), 8);
         outbox.advance(3);
-        outbox.drop_unsent();
+        outbox.drop_unsent(false);
         assert!(outbox.is_empty(), "nothing of \"close\" had been sent");
     }
 
@@ -234,7 +235,7 @@ mod tests {
             "and what came after is not old"
         );
         assert_eq!(age(&mut outbox, 12_000), 2);
-        outbox.drop_unsent();
+        outbox.drop_unsent(false);
         assert_eq!(age(&mut outbox, 13_000), 0);
     }
 
@@ -257,7 +258,7 @@ mod tests {
         outbox.advance(1);
         assert_eq!(age(&mut outbox, 31_000), 10, "progress is not enough now");
         outbox.owe();
-        outbox.drop_unsent();
+        outbox.drop_unsent(false);
         assert_eq!((outbox.owes(), outbox.excess()), (false, outbox.bytes()));
     }
 

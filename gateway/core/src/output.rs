@@ -35,6 +35,8 @@ pub(crate) struct Output {
     has_chunks: bool,
     /// The head of a response that has not begun. Nothing is written before it.
     head: Option<Box<Bytes>>,
+    /// Whether the first frame of the outbox is that head.
+    begins_with_head: bool,
     written_at: Timestamp,
 }
 
@@ -74,6 +76,7 @@ impl Output {
             passing: 0,
             has_chunks,
             head: None,
+            begins_with_head: false,
             written_at: now,
         }
     }
@@ -181,6 +184,7 @@ impl Output {
                 Err(_) => return Write::Gone,
             }
             let done = before - self.outbox.frames();
+            self.begins_with_head &= done == 0;
             self.passing = self.passing.saturating_sub(done as u32);
         }
         self.flush_socket(socket)
@@ -204,6 +208,17 @@ impl Output {
             }
             Err(_) => Write::Gone,
         }
+    }
+
+    /// Puts the head of the response before everything that waits.
+    pub(crate) fn push_head(&mut self, head: Bytes) {
+        self.outbox.insert(0, head);
+        self.begins_with_head = true;
+    }
+
+    /// Drops what waits, except what the client needs to understand the next frame.
+    pub(crate) fn drop_unsent(&mut self) {
+        self.outbox.drop_unsent(self.begins_with_head);
     }
 
     /// Holds all output back until [`Self::release_head`].
@@ -247,7 +262,7 @@ impl Output {
     /// Puts the head before everything that waits.
     pub(crate) fn release_head(&mut self) {
         if let Some(head) = self.head.take() {
-            self.outbox.insert(0, *head);
+            self.push_head(*head);
             self.passing += u32::from(self.is_suspended);
         }
     }
@@ -320,12 +335,25 @@ mod tests {
     #[test]
     fn accepted_bytes_still_wait_after_the_outbox_was_dropped() {
         let (mut output, mut socket) = accepted(true);
-        output.outbox.drop_unsent();
+        output.drop_unsent();
         assert_eq!(output.flush(&mut socket), Write::Blocked);
         output.push("close", Timestamp(0));
         socket.is_full = false;
         assert_eq!(output.flush(&mut socket), Write::Done);
         assert_eq!(socket.sent, b"lastclose");
+    }
+
+    #[test]
+    fn a_close_before_the_first_write_keeps_the_head() {
+        let (mut output, mut socket) = (Output::new(false, Timestamp(0)), Vec::new());
+        output.push_head("head ".into());
+        for _ in 0..2 {
+            output.push("dropped ", Timestamp(0));
+            output.drop_unsent();
+            output.push("close ", Timestamp(0));
+            output.flush(&mut socket);
+        }
+        assert_eq!(socket, b"head close close ");
     }
 
     #[test]

@@ -57,6 +57,8 @@ const RESEND_MIN: Duration = Duration::from_millis(50);
 const WINDOW: u64 = 1_024;
 /// Most publishes that wait for room in the window. Further ones are refused.
 const WAITING_MAX: usize = 8_192;
+/// An idle uplink keeps the memory for at most so many requests.
+const KEPT: usize = 32;
 
 /// Identifies a publisher's request, to match it with the answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -145,6 +147,18 @@ pub enum Statement {
     All(Fence),
 }
 
+impl Statement {
+    /// Its memory in a queue that grows by doubling.
+    fn bytes(&self) -> usize {
+        2 * size_of::<Sent>()
+            + match self {
+                Self::Enter(key, member, _) => key.channel.as_str().len() + member.user.bytes(),
+                Self::Exit(key, _) => key.channel.as_str().len(),
+                Self::All(_) => 0,
+            }
+    }
+}
+
 /// The result of an answered request.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Settled {
@@ -180,6 +194,7 @@ pub struct Uplink {
     waiting: VecDeque<Item>,
     /// How many items in `sent` and `waiting` are statements.
     statements: usize,
+    statement_bytes: usize,
     /// How often requests were repeated since the owner last answered.
     silent_rounds: u32,
     /// An earlier time than usual at which to repeat everything.
@@ -241,6 +256,7 @@ impl Uplink {
             sent: VecDeque::new(),
             waiting: VecDeque::new(),
             statements: 0,
+            statement_bytes: 0,
             silent_rounds: 0,
             resend_at: None,
         }
@@ -268,12 +284,18 @@ impl Uplink {
     /// members.
     pub fn state(&mut self, statement: Statement) {
         self.statements += 1;
+        self.statement_bytes += statement.bytes();
         self.waiting.push_back(Item::Statement(statement));
     }
 
     /// How many statements are unanswered.
     pub fn statements(&self) -> usize {
         self.statements
+    }
+
+    /// Their memory.
+    pub fn statement_bytes(&self) -> usize {
+        self.statement_bytes
     }
 
     /// Sends as many waiting items as the window has room for.
@@ -414,10 +436,16 @@ impl Uplink {
             .sent
             .binary_search_by_key(&sequence, |sent| sent.sequence)
             .ok()?;
-        Some(match self.sent.remove(at)?.item()? {
+        let sent = self.sent.remove(at)?;
+        // There are many shards, so what a crowd has left adds up.
+        if self.is_idle() && self.sent.capacity() + self.waiting.capacity() > KEPT {
+            (self.sent, self.waiting) = Default::default();
+        }
+        Some(match sent.item()? {
             Item::Publish { ticket, .. } => Settled::Publish((ticket, result)),
             Item::Statement(statement) => {
                 self.statements -= 1;
+                self.statement_bytes -= statement.bytes();
                 assert!(
                     self.statements <= self.sent.len() + self.waiting.len(),
                     "only unanswered statements are counted"

@@ -41,6 +41,13 @@ pub struct Work {
     pub bytes: usize,
 }
 
+impl Work {
+    /// Its memory: a task, what waits for an owner, and the bytes of the client.
+    pub fn memory(self) -> usize {
+        3 * 1_024 + self.bytes
+    }
+}
+
 /// The kinds of questions.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Kind {

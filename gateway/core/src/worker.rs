@@ -49,6 +49,7 @@ use crate::broadcast::Broadcast;
 use crate::edge;
 use crate::fanout::Slice;
 use crate::leaving::{Leaving, Pace};
+use crate::memory::Growth;
 use crate::protocol::{CloseReason, Notice, grant_in};
 use crate::step::Step;
 use crate::websocket::Message;
@@ -61,10 +62,11 @@ mod client;
 mod clients;
 mod counting;
 mod delivery;
+mod follows;
 mod guarded_session;
-
 mod inspecting;
 mod interface;
+mod memberships;
 mod memory;
 mod misses;
 mod moving;
@@ -102,6 +104,9 @@ use timers::Timers;
 use watching::Watchlists;
 use writing::Writer;
 
+/// A larger list of members is written before the next input.
+const UNFLUSHED_BYTES_MAX: usize = 16 * 1_024;
+
 /// The clients of one thread, with sockets of type `S`.
 #[derive(Debug)]
 pub struct Worker<S> {
@@ -109,6 +114,7 @@ pub struct Worker<S> {
     clients: Clients<S>,
     channels: Channels,
     presence: Presence,
+    growth: Growth,
     watchlists: Watchlists,
     timers: Timers,
     moving: Moving,
@@ -126,6 +132,7 @@ impl<S: io::Write> Worker<S> {
             channels: Channels::new(Arc::clone(&config.book)),
             clients: Clients::new(id, config, now),
             presence: Presence::default(),
+            growth: Growth::default(),
             watchlists: Watchlists::default(),
             timers: Timers::new(now),
             moving: Moving::default(),
@@ -213,6 +220,9 @@ impl<S: io::Write> Worker<S> {
     /// Takes an input from the edge or from a shell.
     pub fn handle(&mut self, now: Timestamp, input: Input, effects: &mut Vec<Effect>) {
         self.advance(now);
+        // Each member gets its own copy of a list. Only a flush counts it, and makes room.
+        let is_large = matches!(&input, Input::Step(_, Step::Welcome { users, .. })
+            if users.bytes() > UNFLUSHED_BYTES_MAX);
         let (clients, hub) = (&mut self.clients, &self.channels.hub);
         match input {
             Input::Broadcast(broadcast) => self.broadcast(broadcast),
@@ -270,9 +280,8 @@ impl<S: io::Write> Worker<S> {
                 }
             }
             Input::Rewound(rewinder, page) => {
-                clients.check_lease(rewinder.index);
                 let (channels, presence) = (&mut self.channels, &mut self.presence);
-                rewinding::take_page(clients, channels, presence, rewinder, page);
+                rewinding::answer(clients, channels, presence, rewinder, page);
             }
             Input::Announcement(announcement) => {
                 for client in clients.staying().collect::<Vec<_>>() {
@@ -284,6 +293,9 @@ impl<S: io::Write> Worker<S> {
             Input::Move(most, order) => self.moving.move_clients(clients, hub, most, &order),
         }
         self.settle(effects);
+        if is_large {
+            self.flush(effects);
+        }
     }
 
     /// Sets the time for inputs that have none.
@@ -322,10 +334,12 @@ impl<S: io::Write> Worker<S> {
         self.settle(effects);
         if !has_more {
             self.reports.is_due = true;
-            self.clients.review_budget();
+            self.clients.check_budget();
             if self.clients.shrink() {
                 self.channels.hub.shrink();
             }
+            self.channels.hub.shrink_channels();
+            self.presence.shrink();
         }
         has_more
     }
@@ -357,6 +371,7 @@ impl<S: io::Write> Worker<S> {
         self.channels.has_news()
             || self.presence.has_news()
             || self.reports.is_due
+            || self.channels.counting.is_large()
             || self.clients.has_applied_standings()
     }
 
@@ -369,6 +384,7 @@ impl<S: io::Write> Worker<S> {
         // Channels first: a client can only be a member of a channel that is followed.
         let news = self.channels.next_for_edge(self.id);
         let news = news.or_else(|| self.presence.next_for_edge());
+        self.reports.is_due |= self.channels.counting.is_large();
         if news.is_some() || !self.reports.is_due {
             return news;
         }
@@ -562,6 +578,7 @@ impl<S: io::Write> Worker<S> {
                 missed,
             } => {
                 if self.clients.is_connected(place.index, connection) {
+                    self.presence.welcomed(place.index, key);
                     let welcome = Welcome {
                         position,
                         users,
@@ -590,6 +607,7 @@ impl<S: io::Write> Worker<S> {
                 code,
             } => {
                 if self.clients.is_connected(place.index, connection) {
+                    self.presence.refused(place.index, key);
                     self.channels
                         .refuse(&mut self.clients, place.index, key, code);
                 }

@@ -13,7 +13,7 @@ use proto::message::{CommandKind, QueryAnswer, QueryKind};
 use proto::shard::ShardId;
 use proto::standing::{Revocation, Standing};
 use proto::time::UnixTime;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::timeout;
 
 use crate::budget::Budget;
@@ -27,6 +27,9 @@ use crate::work::{NoRoom, Reservation, SharedLedger};
 /// Inputs that may wait. When the mailbox is full, requests wait for it, and get room before the workers,
 /// which try again. So the subscriptions of one app do not cost another its publishes.
 const MAILBOX: usize = 8_192;
+/// The part that the news of workers may take. The memory that they will need at the edge is not
+/// counted while they are in the mailbox.
+const NEWS_MAX: usize = 1_024;
 /// The edge answers by its own deadline. Callers wait this much longer, in case the mesh
 /// has ended.
 const MARGIN: Duration = Duration::from_secs(1);
@@ -38,7 +41,9 @@ const ORDER_BYTES: usize = 512;
 #[derive(Debug)]
 pub(super) enum Mail {
     /// An input for the edge, and the caller that waits for the answer.
-    Input(Input, Option<(Ticket, Caller)>),
+    Input(Input, Ticket, Caller),
+    /// An input from a worker, and its place among [`NEWS_MAX`].
+    News(Input, OwnedSemaphorePermit),
     /// The orders of one request. Their tickets follow each other from this one on.
     Orders(Ticket, Vec<Order>, Backend),
 }
@@ -47,7 +52,7 @@ impl Mail {
     /// The number of inputs for the edge.
     pub(super) fn inputs(&self) -> usize {
         match self {
-            Self::Input(..) => 1,
+            Self::Input(..) | Self::News(..) => 1,
             Self::Orders(_, orders, _) => orders.len(),
         }
     }
@@ -98,6 +103,7 @@ enum CallError {
 #[derive(Debug, Clone)]
 pub(crate) struct Handle {
     mailbox: mpsc::Sender<Mail>,
+    news: Arc<Semaphore>,
     tickets: Arc<AtomicU64>,
     publishes: SharedLedger,
     /// Shards of the cluster; 0 while that is unknown.
@@ -110,6 +116,7 @@ impl Handle {
         let (mailbox, receiver) = mpsc::channel(MAILBOX);
         let handle = Self {
             mailbox,
+            news: Arc::new(Semaphore::new(NEWS_MAX)),
             tickets: Arc::default(),
             publishes: SharedLedger::new(Resource::Publishes, in_flight_bytes, budget),
             shards: 0,
@@ -249,7 +256,7 @@ impl Handle {
             app,
             _reservation: reservation,
         };
-        let mail = Mail::Input(Input::Publish { ticket, order }, Some((ticket, client)));
+        let mail = Mail::Input(Input::Publish { ticket, order }, ticket, client);
         self.mailbox.try_send(mail).is_ok()
     }
 
@@ -257,13 +264,14 @@ impl Handle {
     /// full. Takes an input only when there is room for it.
     pub(crate) fn send_all(&self, mut next: impl FnMut() -> Option<Input>) -> bool {
         loop {
-            let Ok(room) = self.mailbox.try_reserve() else {
+            let place = Arc::clone(&self.news).try_acquire_owned();
+            let (Ok(place), Ok(room)) = (place, self.mailbox.try_reserve()) else {
                 return false;
             };
             let Some(input) = next() else {
                 return true;
             };
-            room.send(Mail::Input(input, None));
+            room.send(Mail::News(input, place));
         }
     }
 
@@ -276,7 +284,7 @@ impl Handle {
     ) -> Result<T, CallError> {
         let room = self.room().await?;
         let (ticket, (answer, answered)) = (self.tickets(1), oneshot::channel());
-        room.send(Mail::Input(input(ticket), Some((ticket, caller(answer)))));
+        room.send(Mail::Input(input(ticket), ticket, caller(answer)));
         match timeout(time_limit + MARGIN, answered).await {
             Ok(Ok(answer)) => Ok(answer),
             Ok(Err(_)) => Err(CallError::Dropped),

@@ -61,7 +61,7 @@ impl Seeker {
         };
         let id = &config.gateway.id;
         let shares = config.limits.shares;
-        let budget = Budget::new(shares.budget_bytes, metrics.connections.memory.clone());
+        let budget = Budget::new(shares, metrics.connections.memory.clone());
         let (handle, mailbox) = Handle::new(shares.in_flight_bytes, &budget);
         let inboxes = Inboxes {
             links: subscribe(Address::Gateway(id.clone())).await?,
@@ -248,7 +248,7 @@ impl Seeker {
 
 /// Without a map only operators have a handle. The answers to all others are dropped.
 fn refuse(mail: Mail) {
-    if let Mail::Input(_, Some((_, Caller::Inspector(answer)))) = mail {
+    if let Mail::Input(_, _, Caller::Inspector(answer)) = mail {
         let why = "the gateway has not found a node yet";
         let _ = answer.send(Answer::Unavailable(why.into()));
     }

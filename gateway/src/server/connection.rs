@@ -203,11 +203,11 @@ impl Connection {
                     }
                     idle_timer.poll(cx, &self.load)
                 }) => break None,
-                _ = self.shutdown.wait_for(|stop| *stop), if !stopping => {
-                    stopping = true;
-                    std::pin::Pin::new(&mut connection).graceful_shutdown();
-                }
+                _ = self.shutdown.wait_for(|stop| *stop), if !stopping => {}
+                () = self.load.asked_to_end(), if !stopping => {}
             }
+            stopping = true;
+            std::pin::Pin::new(&mut connection).graceful_shutdown();
         };
         let parts = connection.into_parts();
         let Some((handover, since)) = handover else {
@@ -233,6 +233,7 @@ impl Connection {
                     since,
                     pending: None,
                 };
+                let _waiting = self.load.work();
                 self.workers.next().accept(takeover).await;
             }
             Err(error) => {

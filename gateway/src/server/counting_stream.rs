@@ -54,8 +54,14 @@ impl<S: AsyncRead + Unpin> AsyncRead for CountingStream<S> {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         if self.load.budget().is_exceeded() && !self.load.serves_backend() {
-            let budget = self.load.budget().clone();
-            let room = || async move { budget.room().await }.boxed();
+            let load = Arc::clone(&self.load);
+            let room = || {
+                async move {
+                    let _not_idle = load.work();
+                    load.budget().room().await;
+                }
+                .boxed()
+            };
             ready!(self.room.get_or_insert_with(room).poll_unpin(cx));
         }
         self.room = None;

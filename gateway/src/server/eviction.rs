@@ -23,12 +23,21 @@ struct Entry {
     task: AbortHandle,
     load: Arc<Load>,
     since: Timestamp,
+    is_ending: bool,
 }
 
 impl HttpConnections {
     pub(super) fn add(&self, task: AbortHandle, load: Arc<Load>) {
         let since = Timestamp::now();
-        self.all().insert(task.id(), Entry { task, load, since });
+        self.all().insert(
+            task.id(),
+            Entry {
+                task,
+                load,
+                since,
+                is_ending: false,
+            },
+        );
     }
 
     /// A connection has ended, or a worker owns it. Its handle must be dropped, because it
@@ -44,6 +53,9 @@ impl HttpConnections {
 
     /// The server has its `most` connections, and new ones wait in the kernel's queue. Closes some of
     /// those that have waited longest for their clients. Returns how many.
+    ///
+    /// Clients could also keep their places by sending request after request. So if too few wait, the
+    /// oldest of these end after their present requests.
     pub(super) fn make_room(&self, now: Instant, most: usize) -> u64 {
         let mut all = self.all();
         let idle = all.iter().filter_map(|(id, idler)| {
@@ -52,7 +64,16 @@ impl HttpConnections {
         });
         let mut idle: Vec<(Instant, Id)> = idle.collect();
         idle.sort_unstable_by_key(|(since, _)| *since);
-        idle.truncate((most / 16).max(1));
+        let wanted = (most / 16).max(1);
+        idle.truncate(wanted);
+        let busy = all.values_mut();
+        let mut busy =
+            Vec::from_iter(busy.filter(|it| !it.is_ending && it.load.is_reused_by_client()));
+        busy.sort_unstable_by_key(|entry| entry.since);
+        for entry in busy.into_iter().take(wanted - idle.len()) {
+            entry.is_ending = true;
+            entry.load.ask_to_end();
+        }
         for (_, id) in &idle {
             if let Some(idler) = all.remove(id) {
                 idler.task.abort();

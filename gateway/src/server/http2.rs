@@ -172,6 +172,7 @@ pub(super) async fn serve(
             },
             _ = shutdown.wait_for(|stop| *stop), if !stopping => {}
             () = asked_to_go.notified(), if !stopping => {}
+            () = load.asked_to_end(), if !stopping => {}
         }
         stopping = true;
         connection.as_mut().graceful_shutdown();

@@ -31,8 +31,6 @@ pub(super) struct Socket {
     pub(super) reader: Option<AbortHandle>,
     /// Waits for room, while the socket is full.
     pub(super) writer: Option<AbortHandle>,
-    /// Reads from owners for the client.
-    pub(super) lookup: Option<AbortHandle>,
     /// Counts the connection for as long as the socket is open.
     pub(super) permit: ConnectionPermit,
     /// Set for a stream of HTTP/2.
@@ -98,7 +96,7 @@ impl Drop for Socket {
         if let Some(tls) = &mut self.tls {
             tls.close(&self.stream);
         }
-        for task in self.reader.iter().chain(&self.writer).chain(&self.lookup) {
+        for task in self.reader.iter().chain(&self.writer) {
             task.abort();
         }
     }

@@ -22,6 +22,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
 use tokio::task::AbortHandle;
 
+use super::lookups::{Lookups, TaskId};
 use super::recording::{AppTraffic, log_slow, record, update_waiting_bytes};
 use super::socket::Socket;
 use super::{Environment, RETRY};
@@ -31,7 +32,7 @@ use crate::core::broadcast::Broadcast;
 use crate::core::hub::{ChannelIndex, ConnectionIndex};
 use crate::core::shortcut::Shortcut;
 use crate::core::work;
-use crate::core::worker::{self, Effect, Input, Lookup};
+use crate::core::worker::{self, Effect, Input, Lookup, Rewinder};
 use crate::core::workers::{WORKERS_MAX, WorkerId};
 use crate::history::Histories;
 use crate::mesh;
@@ -74,6 +75,7 @@ struct State {
     sweeps: HashMap<ChannelIndex, Instant>,
     reported_bytes: usize,
     memory: budget::Part,
+    lookups: Lookups,
     traffic: AppTraffic,
     /// When a slow client was last logged.
     slow_logged_at: Option<Instant>,
@@ -112,6 +114,7 @@ impl Worker {
                 sweeps: HashMap::new(),
                 reported_bytes: 0,
                 memory: budget.part(0),
+                lookups: Lookups::default(),
                 traffic: AppTraffic::default(),
                 slow_logged_at: None,
             }),
@@ -169,24 +172,20 @@ impl Worker {
                 }
                 Effect::Observed(event) => self.metrics.recorder.observe(event),
                 Effect::Lookup(lookup) => {
-                    let (client, is_read) = (lookup.index, lookup.work.kind == work::Kind::Read);
-                    let task = self.look_up(lookup);
-                    if let Some(socket) = state.core.socket(client).filter(|_| is_read) {
-                        socket.lookup = Some(task);
-                    }
+                    let Lookup { index, work, .. } = lookup;
+                    let goes_on = (work.kind != work::Kind::Read).then(|| work.memory());
+                    (state.lookups).start(index, goes_on, |id| self.look_up(id, lookup));
                 }
+                Effect::Abandon(client) => state.lookups.abandon(client),
                 Effect::Pause(client) => {
                     self.replace_reader(&mut state.core, client, sockets::watch_end)
                 }
                 Effect::Resume(client) => {
-                    self.replace_reader(&mut state.core, client, sockets::resume)
+                    self.replace_reader(&mut state.core, client, sockets::read)
                 }
                 Effect::Rewind(rewinder) => {
-                    let histories = self.histories.clone();
-                    self.answer(async move {
-                        let page = histories.rewind(rewinder.read.clone()).await;
-                        Input::Rewound(rewinder, page)
-                    });
+                    let client = rewinder.index;
+                    (state.lookups).start(client, None, |id| self.rewind(id, rewinder));
                 }
                 Effect::TooSlow(client, channels) => {
                     if state
@@ -251,7 +250,7 @@ impl Worker {
     }
 
     /// Starts a task that returns the answer to the session.
-    fn look_up(self: &Arc<Self>, lookup: Lookup) -> AbortHandle {
+    fn look_up(self: &Arc<Self>, id: TaskId, lookup: Lookup) -> AbortHandle {
         let mut frontends = self.frontends.iter();
         let of_protocol = || frontends.find_map(|frontend| frontend.look_up(&lookup.question));
         let begin = || {
@@ -260,7 +259,7 @@ impl Worker {
         };
         let answer = catch_unwind(AssertUnwindSafe(begin)).ok();
         let budget = self.budget.clone();
-        self.answer(async move {
+        self.answer(id, async move {
             let Some(answer) = answer else {
                 return Input::LookupPanicked(lookup);
             };
@@ -277,14 +276,27 @@ impl Worker {
         })
     }
 
+    /// Starts a task that returns a page to the subscription.
+    fn rewind(self: &Arc<Self>, id: TaskId, rewinder: Rewinder) -> AbortHandle {
+        let (histories, budget) = (self.histories.clone(), self.budget.clone());
+        self.answer(id, async move {
+            budget.room().await;
+            let page = histories.rewind(rewinder.read.clone()).await;
+            Input::Rewound(rewinder, page)
+        })
+    }
+
     /// Gives the core an input when it is ready.
     fn answer(
         self: &Arc<Self>,
+        id: TaskId,
         input: impl Future<Output = Input> + Send + 'static,
     ) -> AbortHandle {
         let worker = Arc::clone(self);
         let task = self.runtime.spawn(async move {
-            worker.take(std::iter::once(input.await));
+            let input = input.await;
+            worker.state().lookups.answered(id);
+            worker.take(std::iter::once(input));
             worker.send_to_mesh();
             worker.flush();
         });
@@ -385,7 +397,20 @@ impl Worker {
     }
 
     fn flush(self: &Arc<Self>) {
-        self.call(|state| state.core.flush(&mut state.effects));
+        self.call(
+            |State {
+                 core,
+                 effects,
+                 memory,
+                 ..
+             }| {
+                core.flush(effects);
+                memory.set(core.memory());
+                if let Some(least) = core.limit_growth(self.budget.pressure(), effects) {
+                    self.budget.report_closing(least);
+                }
+            },
+        );
     }
 
     /// Sends the edge what it does not know yet, as far as it has room.

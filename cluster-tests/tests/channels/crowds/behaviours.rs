@@ -81,7 +81,7 @@ impl Behaviour {
             Self::StreamOfManyChannels => {
                 let query = Vec::from_iter(names(30).map(|name| format!("channel={name}")));
                 let mut stream = EventStream::open(gateway, &query.join("&"), "").await?;
-                assert!(stream.head.starts_with("http/1.1 200"), "{}", stream.head);
+                ensure!(stream.head.starts_with("http/1.1 200"), "{}", stream.head);
                 clients.spawn(async move {
                     let _ = stream.block().await;
                     std::future::pending().await
@@ -238,7 +238,7 @@ impl OverTls {
         histories: &[(String, String)],
         clients: &mut JoinSet<()>,
     ) -> Result<()> {
-        let frame = match self {
+        let frames = match self {
             Self::UnfinishedHandshake => {
                 // A hello of 60,000 bytes, of which three records arrive.
                 let hello = [&[1, 0, 0xea, 0x60][..], &vec![0; 3 * 16_000 - 4]].concat();
@@ -252,14 +252,9 @@ impl OverTls {
                 return Ok(());
             }
             Self::UnfinishedMessage => [&[0xc1, 0xfe, 0xff, 0xff][..], &vec![0; 60_000]].concat(),
-            Self::UnreadRewind => Vec::from_iter(histories.iter().flat_map(|(channel, _)| {
-                let subscribe = rewind(channel).to_string().into_bytes();
-                [
-                    &[0x81, 0x80 | subscribe.len() as u8, 0, 0, 0, 0],
-                    &subscribe[..],
-                ]
-                .concat()
-            })),
+            Self::UnreadRewind => {
+                Vec::from_iter(histories.iter().flat_map(|(it, _)| frame(&rewind(it))))
+            }
         };
         // The history would be compressed to almost nothing.
         let offer = match self {
@@ -267,14 +262,12 @@ impl OverTls {
             _ => "sec-websocket-extensions: permessage-deflate\r\n",
         };
         let mut stream = certificate.connect(gateway, "http/1.1").await?;
-        let request = format!(
-            "GET /app/{KEY}?protocol=7 HTTP/1.1\r\nhost: a\r\nconnection: upgrade\r\nupgrade: websocket\r\nsec-websocket-version: 13\r\nsec-websocket-key: AAAAAAAAAAAAAAAAAAAAAA==\r\n{offer}\r\n"
-        );
+        let request = upgrade(&format!("/app/{KEY}?protocol=7"), offer);
         stream.write_all(request.as_bytes()).await?;
         let mut status = [0; 12];
         stream.read_exact(&mut status).await?;
         ensure!(&status == b"HTTP/1.1 101");
-        stream.write_all(&frame).await?;
+        stream.write_all(&frames).await?;
         clients.spawn(keep(stream));
         Ok(())
     }
@@ -286,14 +279,36 @@ async fn keep<T>(_connection: T) {
 }
 
 /// The command of a Pusher client that wants a whole history.
-fn rewind(channel: &str) -> Value {
+pub(super) fn rewind(channel: &str) -> Value {
     json!({ "event": "pusher:subscribe", "data": { "channel": channel, "rewind": 100 } })
 }
 
-/// The value of `authorization` for a client that may read all channels.
-pub(super) fn bearer() -> String {
-    let claims = json!({ "exp": u32::MAX, "subscribe": ["*"] });
+/// The request for a WebSocket, with further headers.
+pub(super) fn upgrade(target: &str, headers: &str) -> String {
+    format!(
+        "GET {target} HTTP/1.1\r\nhost: a\r\nconnection: upgrade\r\nupgrade: websocket\r\nsec-websocket-version: 13\r\nsec-websocket-key: AAAAAAAAAAAAAAAAAAAAAA==\r\n{headers}\r\n"
+    )
+}
+
+/// A client's text frame. Its mask is zero.
+pub(super) fn frame(command: &Value) -> Vec<u8> {
+    let text = command.to_string();
+    let [high, low] = (text.len() as u16).to_be_bytes();
+    let length: &[u8] = match text.len() {
+        ..126 => &[0x80 | low],
+        _ => &[0xfe, high, low],
+    };
+    [&[0x81], length, &[0; 4], text.as_bytes()].concat()
+}
+
+/// A token that may read all channels, with further claims.
+pub(super) fn token(mut claims: Value) -> String {
+    (claims["exp"], claims["subscribe"]) = (json!(u32::MAX), json!(["*"]));
     let header = json!({ "alg": "HS256", "kid": KEY });
-    let token = gateway_core::token::sign(&Secret::new(SECRET), &header, &claims);
-    format!("Bearer {token}")
+    gateway_core::token::sign(&Secret::new(SECRET), &header, &claims)
+}
+
+/// The value of `authorization` for such a token.
+pub(super) fn bearer() -> String {
+    format!("Bearer {}", token(json!({})))
 }

@@ -55,8 +55,10 @@ async fn broadcast(period: Duration, has_keys: bool) -> Result<()> {
     let channels = Vec::from_iter((0..members).map(|member| format!("member.{member}")));
     let mut readers = JoinSet::new();
     for own in channels.chunks(CHANNELS_PER_CLIENT) {
-        let client = Pusher::open(&server, &format!("/app/{}", value("key")?)).await?;
-        readers.spawn(read(subscribe(client, own).await?, broadcasts));
+        let mut client = Pusher::open(&server, &format!("/app/{}", value("key")?)).await?;
+        client.frame().await?;
+        client.subscribe_all(own).await?;
+        readers.spawn(read(client, broadcasts));
     }
     let (names, secret) = (json!(channels).to_string(), value("secret")?);
     for number in 0..broadcasts {
@@ -87,22 +89,6 @@ async fn broadcast(period: Duration, has_keys: bool) -> Result<()> {
     }
     // Its clients and the gateway's buffers come on top of the node's bound.
     check_peak(&server, budget_mib * 2 + 100)
-}
-
-async fn subscribe(mut client: Pusher, channels: &[String]) -> Result<Pusher> {
-    client.frame().await?;
-    for channel in channels {
-        let frame = json!({ "event": "pusher:subscribe", "data": { "channel": channel } });
-        client.send(&frame).await?;
-    }
-    for _ in channels {
-        let frame = client.frame().await?;
-        ensure!(
-            frame["event"] == "pusher_internal:subscription_succeeded",
-            "{frame}"
-        );
-    }
-    Ok(client)
 }
 
 /// Reads until each channel of the client can have had all broadcasts. No publication comes twice.

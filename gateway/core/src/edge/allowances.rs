@@ -10,12 +10,13 @@
 //!
 //! The allowances bound what beats, leases and acknowledgements can wait behind on the bus.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
-use std::ops::Bound;
+use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
 use proto::id::{AppId, NodeRef};
 use proto::time::Timestamp;
+
+use super::by_app::ByApp;
 
 /// The sum of all allowances: a second of a bus with 1 MB/s.
 const BYTES_MAX: usize = 1_024 * 1_024;
@@ -51,9 +52,7 @@ struct NodeWindow {
     bytes: usize,
     /// Joins on which live delivery depends. They go first.
     live: VecDeque<Waiting>,
-    /// The other requests. Apps take turns.
-    by_app: BTreeMap<AppId, VecDeque<Waiting>>,
-    last_app: Option<AppId>,
+    others: ByApp<Waiting>,
 }
 
 impl Allowances {
@@ -65,11 +64,10 @@ impl Allowances {
             .min(NODE_BYTES_MAX as u32)
             .max(bytes);
         let window = self.window(node);
-        let line = match app {
-            Some(app) => window.by_app.entry(app.clone()).or_default(),
-            None => &mut window.live,
-        };
-        line.push_back((id, allowance));
+        match app {
+            Some(app) => window.others.push(app, (id, allowance)),
+            None => window.live.push_back((id, allowance)),
+        }
     }
 
     /// Whether any request waits.
@@ -82,7 +80,7 @@ impl Allowances {
     pub(super) fn next(&mut self) -> Option<Waiting> {
         let fits = |used: usize, more: u32, most| used == 0 || used + more as usize <= most;
         let (at, bytes) = self.nodes.iter().enumerate().find_map(|(at, window)| {
-            let (_, (_, bytes)) = window.first()?;
+            let (_, bytes) = window.first()?;
             fits(window.bytes, bytes, NODE_BYTES_MAX).then_some((at, bytes))
         })?;
         // It keeps its turn, or small requests to other nodes could delay it for ever.
@@ -131,8 +129,7 @@ impl Allowances {
                 node: node.clone(),
                 bytes: 0,
                 live: VecDeque::new(),
-                by_app: BTreeMap::new(),
-                last_app: None,
+                others: ByApp::default(),
             });
             self.nodes.len() - 1
         });
@@ -141,27 +138,12 @@ impl Allowances {
 }
 
 impl NodeWindow {
-    /// The request whose turn it is, with the app in whose line it waits.
-    fn first(&self) -> Option<(Option<&AppId>, Waiting)> {
-        if let Some(live) = self.live.front() {
-            return Some((None, *live));
-        }
-        let after = (self.last_app.as_ref()).map_or(Bound::Unbounded, Bound::Excluded);
-        let later = self.by_app.range::<AppId, _>((after, Bound::Unbounded));
-        let (app, line) = later.chain(&self.by_app).next()?;
-        Some((Some(app), *line.front()?))
+    /// The request whose turn it is.
+    fn first(&self) -> Option<Waiting> {
+        self.live.front().or_else(|| self.others.first()).copied()
     }
 
     fn pop(&mut self) -> Option<Waiting> {
-        let Some(app) = self.first()?.0.cloned() else {
-            return self.live.pop_front();
-        };
-        let line = self.by_app.get_mut(&app)?;
-        let first = line.pop_front();
-        if line.is_empty() {
-            self.by_app.remove(&app);
-        }
-        self.last_app = Some(app);
-        first
+        self.live.pop_front().or_else(|| self.others.pop())
     }
 }

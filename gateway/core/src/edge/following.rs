@@ -183,6 +183,9 @@ impl Following<'_> {
             return;
         }
         assert!(!attachment.is_followed(), "a follow cancels the leave");
+        if let Some(version) = attachment.asked() {
+            self.joins.cancel(version);
+        }
         self.channels.remove(channel);
         self.joins.recounts.remove(channel);
         let leave = Leave {

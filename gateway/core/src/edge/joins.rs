@@ -6,7 +6,7 @@
 //! shard which does not answer delays no other. A join whose answer has content leaves its window too,
 //! and waits for an [allowance](super::allowances).
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
 use proto::id::NodeId;
@@ -14,10 +14,12 @@ use proto::message::{Join, Request};
 use proto::quota::Quota;
 use proto::time::Timestamp;
 
+use super::by_app::ByApp;
 use super::channels::Channels;
 use super::context::{ChannelAddress, Context, Timer};
 use super::effect::Effect;
 use crate::attachment::Attachment;
+use crate::memory::table_bytes;
 use crate::step::Delay;
 
 /// After how long without an answer a join is sent again.
@@ -60,7 +62,7 @@ pub(super) struct Joins {
 struct Window {
     sent: usize,
     /// The versions of the joins that wait for room. Some may have ended.
-    queue: VecDeque<u64>,
+    queue: ByApp<u64>,
 }
 
 #[derive(Debug)]
@@ -115,7 +117,8 @@ impl Joins {
         if self.has_room(owner, priority) {
             self.send(context, version, attachment, 0);
         } else {
-            self.window(owner, priority).queue.push_back(version);
+            let queue = &mut self.window(owner, priority).queue;
+            queue.push(&channel.key.app, version);
         }
     }
 
@@ -183,8 +186,9 @@ impl Joins {
         if !join.is_deferred {
             join.due = None;
             let (owner, priority) = (&context.owners[*shard].owner.id, join.priority);
+            let app = key.app.clone();
             self.leave_window(version);
-            return self.window(owner, priority).queue.push_back(version);
+            return self.window(owner, priority).queue.push(&app, version);
         }
         let attachment = channels.get(*shard, key);
         let Some(attachment) = attachment.filter(|it| it.asked() == Some(version)) else {
@@ -220,8 +224,7 @@ impl Joins {
                     room
                 };
                 while room > 0
-                    && let Some(version) =
-                        quota.next(|| self.window(owner, priority).queue.pop_front())
+                    && let Some(version) = quota.next(|| self.window(owner, priority).queue.pop())
                 {
                     if self.pending.get(&version).is_some_and(|it| it.is_deferred) {
                         continue;
@@ -272,6 +275,27 @@ impl Joins {
         self.pending.remove(&version);
         if self.lacking.remove(&version).is_some() && self.lacking.is_empty() {
             self.lacking = HashMap::new();
+        }
+    }
+
+    /// The channel of a join is left. A join that is on its way keeps its place in the window.
+    pub(super) fn cancel(&mut self, version: u64) {
+        let join = self.pending.get(&version);
+        if join.is_some_and(|join| join.sent_to.is_none()) {
+            self.end(version);
+        }
+    }
+
+    /// The memory of the joins, and of those that are planned.
+    pub(super) fn bytes(&self) -> usize {
+        table_bytes::<(u64, PendingJoin)>(self.pending.capacity())
+            + (self.recounts.len() + self.due_recounts.len()) * 2 * size_of::<ChannelAddress>()
+    }
+
+    /// Frees what a crowd has left.
+    pub(super) fn shrink(&mut self) {
+        if self.pending.len() * 4 < self.pending.capacity() {
+            self.pending.shrink_to((self.pending.len() * 2).max(WINDOW));
         }
     }
 

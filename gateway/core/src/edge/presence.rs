@@ -19,6 +19,7 @@ use proto::id::ConnectionId;
 use proto::presence::{Member, User};
 use proto::shard::Fence;
 
+use crate::memory::MEMBER_BYTES;
 use crate::step::Place;
 use crate::uplink::{Statement, Uplink};
 
@@ -36,6 +37,8 @@ pub(super) struct Members {
     restating: Option<Bound<MemberKey>>,
     /// Whether this incarnation has sent anything about members.
     has_stated: bool,
+    /// The memory of the members whose clients are gone. Workers count the others.
+    departed_bytes: usize,
 }
 
 #[derive(Debug)]
@@ -47,6 +50,8 @@ pub(super) struct Membership {
     is_stated: bool,
     /// Whether its client waits for the list of users.
     has_list: bool,
+    /// Whether its client is gone, and its grace runs.
+    has_departed: bool,
 }
 
 impl Members {
@@ -80,7 +85,20 @@ impl Members {
             // are known.
             self.restating = Some(Bound::Unbounded);
         }
-        self.all.insert(member, membership);
+        let earlier = self.all.insert(member, membership);
+        self.departed_bytes -= earlier.map_or(0, |it| it.departed_bytes());
+    }
+
+    /// The client of a member is gone, and may come back.
+    pub(super) fn begin_grace(&mut self, member: &MemberKey) {
+        if let Some(membership) = self.all.get_mut(member).filter(|it| !it.has_departed) {
+            membership.has_departed = true;
+            self.departed_bytes += membership.departed_bytes();
+        }
+    }
+
+    pub(super) fn departed_bytes(&self) -> usize {
+        self.departed_bytes
     }
 
     /// Repeats the join of a member.
@@ -93,6 +111,7 @@ impl Members {
     /// Removes a member. Returns the place of its client.
     pub(super) fn exit(&mut self, member: MemberKey, uplink: &mut Uplink) -> Option<Place> {
         let membership = self.all.remove(&member)?;
+        self.departed_bytes -= membership.departed_bytes();
         if membership.is_stated {
             let (key, connection) = member;
             uplink.state(Statement::Exit(key, connection));
@@ -141,6 +160,7 @@ impl Membership {
             users_max,
             is_stated: false,
             has_list: true,
+            has_departed: false,
         }
     }
 
@@ -149,6 +169,10 @@ impl Membership {
             has_list: false,
             ..self
         }
+    }
+
+    fn departed_bytes(&self) -> usize {
+        usize::from(self.has_departed) * (MEMBER_BYTES + self.user.bytes())
     }
 
     fn state(&mut self, (key, connection): &MemberKey, uplink: &mut Uplink) {

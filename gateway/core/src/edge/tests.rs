@@ -448,6 +448,9 @@ fn channels_count_while_they_are_followed_and_linger_only_within_their_share() {
     for key in [key("a"), key("b")] {
         bench.tell(0, Input::Unfollow { worker: W, key });
     }
-    assert_eq!((bench.edge.memory(), bench.edge.channels()), (0, 1));
+    let followed = bench.edge.channels.followed_bytes();
+    assert_eq!((followed, bench.edge.channels()), (0, 1));
+    // The timer of the lingering channel, and the table of joins.
+    assert!(bench.edge.memory() < shares.lingering_bytes);
     bench.edge.check_invariants();
 }

@@ -16,6 +16,7 @@ pub(super) struct Uplinks {
     shards: Vec<ShardUplink>,
     /// Contains all shards with unanswered requests. Ticks visit only these.
     busy: BTreeSet<ShardId>,
+    member_bytes: usize,
 }
 
 #[derive(Debug)]
@@ -33,11 +34,17 @@ impl Uplinks {
         Self {
             shards: shards.collect(),
             busy: BTreeSet::new(),
+            member_bytes: 0,
         }
     }
 
     pub(super) fn members(&self, shard: ShardId) -> &Members {
         &self.shards[usize::from(shard.0)].members
+    }
+
+    /// The memory of unanswered statements, and of members whose clients are gone.
+    pub(super) fn member_bytes(&self) -> usize {
+        self.member_bytes
     }
 
     /// Changes an uplink or its members, and sends what the window has room for.
@@ -50,8 +57,10 @@ impl Uplinks {
     ) -> T {
         let ShardUplink { uplink, members } = &mut self.shards[usize::from(route.shard.0)];
         let was_idle = uplink.is_idle();
+        self.member_bytes -= uplink.statement_bytes() + members.departed_bytes();
         let result = change(uplink, members);
         members.continue_restating(uplink, route.fence);
+        self.member_bytes += uplink.statement_bytes() + members.departed_bytes();
         uplink.send(now, route.fence, sender(route, effects));
         if was_idle && !uplink.is_idle() {
             self.busy.insert(route.shard);

@@ -3,14 +3,19 @@
 use proto::channel::ChannelKey;
 use proto::publication::Body;
 
-use super::{ConnectionIndex, Hub};
-use crate::memory::{EDGE_CHANNEL_BYTES, PRESENCE_BYTES, SUBSCRIPTION_BYTES, WORKER_CHANNEL_BYTES};
+use super::{Channel, ChannelIndex, ConnectionIndex, Hub};
+use crate::memory::{
+    EDGE_CHANNEL_BYTES, PRESENCE_BYTES, SUBSCRIPTION_BYTES, WORKER_CHANNEL_BYTES, table_bytes,
+};
 
 impl Hub {
     /// The memory of all subscriptions and channels at this worker.
     pub fn memory(&self) -> usize {
+        // The tables keep their size after most channels have gone.
+        let tables = self.channels.capacity() * size_of::<Channel>()
+            + table_bytes::<(ChannelKey, ChannelIndex)>(self.indices.capacity());
         self.subscriptions * SUBSCRIPTION_BYTES
-            + self.channels.len() * WORKER_CHANNEL_BYTES
+            + tables.max(self.channels.len() * WORKER_CHANNEL_BYTES)
             + self.name_bytes
     }
 
@@ -34,6 +39,16 @@ impl Hub {
             SUBSCRIPTION_BYTES + bytes / self.subscribers(link.channel).max(1) as usize
         });
         parts.sum()
+    }
+
+    /// Frees the tables of channels as far as possible, after most channels have gone.
+    pub fn shrink_channels(&mut self) {
+        if self.indices.len() * 4 < self.indices.capacity() {
+            self.indices.shrink_to(self.indices.len() * 2);
+        }
+        if self.channels.len() * 4 < self.channels.capacity() {
+            self.channels.shrink_to_fit();
+        }
     }
 
     /// Notes the memory of a channel's list of members.

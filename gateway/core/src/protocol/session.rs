@@ -46,6 +46,11 @@ pub trait Session: fmt::Debug + Send {
         0
     }
 
+    /// The bytes of the frames that it holds back. They limit a replay, as those in the outbox do.
+    fn held_bytes(&self) -> usize {
+        0
+    }
+
     /// Whether the next command must wait for a notice. The worker holds the client's input until then,
     /// beginning with what [`receive`](Self::receive) has returned.
     fn is_waiting(&self) -> bool {

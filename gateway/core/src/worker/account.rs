@@ -13,8 +13,6 @@ use crate::work::{KEPT_BYTES_MAX, Kind, REQUESTS_MAX, WAIT_MAX, Work};
 pub(super) const HELD_BYTES_MAX: usize = 256 * 1_024;
 /// The memory of a held message without its bytes.
 const MESSAGE_BYTES: usize = 64;
-/// The memory of a question without its bytes: its task, and what waits for an owner.
-const REQUEST_BYTES: usize = 3 * 1_024;
 
 #[derive(Debug)]
 pub(super) struct Account {
@@ -102,7 +100,7 @@ impl Account {
     /// The session has asked its shell.
     pub(super) fn begin(&mut self, work: Work) {
         self.requests += 1;
-        self.request_bytes += REQUEST_BYTES + work.bytes;
+        self.request_bytes += work.memory();
         match work.kind {
             Kind::Request => {}
             Kind::Read => self.reads += 1,
@@ -115,7 +113,7 @@ impl Account {
     /// The shell has answered.
     pub(super) fn end(&mut self, work: Work) {
         self.requests -= 1;
-        self.request_bytes -= REQUEST_BYTES + work.bytes;
+        self.request_bytes -= work.memory();
         match work.kind {
             Kind::Request => {}
             Kind::Read => (self.reads, self.is_writing) = (self.reads - 1, true),
@@ -165,9 +163,14 @@ impl Account {
         self.has_held() || self.proxy_calls > 0
     }
 
+    /// Whether any question is unanswered.
+    pub(super) fn has_requests(&self) -> bool {
+        self.requests > 0
+    }
+
     /// Whether any question or input waits.
     pub(super) fn is_busy(&self) -> bool {
-        self.requests > 0 || self.has_held()
+        self.has_requests() || self.has_held()
     }
 
     /// Whether the connection needs no account.

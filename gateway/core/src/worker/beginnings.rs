@@ -2,6 +2,7 @@
 //! have no entry.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
 use proto::channel::ChannelName;
@@ -11,10 +12,18 @@ use crate::history::Rewound;
 use crate::protocol::RequestId;
 use crate::workers::ConnectionIndex;
 
+/// The memory of a subscription that waits, and of a client that has any.
+const ENTRY_BYTES: usize = 2 * size_of::<(ChannelName, Beginning)>();
+const CLIENT_BYTES: usize = 6 * ENTRY_BYTES;
+
 #[derive(Debug, Default)]
 pub(super) struct Beginnings {
     by_client: BTreeMap<ConnectionIndex, BTreeMap<ChannelName, Beginning>>,
     last_rewind: u64,
+    /// By the address of each page: the number of subscriptions that share it.
+    pages: BTreeMap<usize, usize>,
+    /// Of all entries and pages.
+    bytes: usize,
 }
 
 #[derive(Debug, Default)]
@@ -59,16 +68,31 @@ impl Beginnings {
     ) {
         if beginning.request.is_some() || !matches!(beginning.past, Past::ByCursor) {
             let of_client = self.by_client.entry(index).or_default();
-            of_client.insert(channel.clone(), beginning);
+            let earlier = of_client.insert(channel.clone(), beginning);
+            self.bytes += ENTRY_BYTES;
+            earlier.inspect(|earlier| self.release(earlier));
         }
     }
 
-    pub(super) fn get_mut(
+    pub(super) fn past(&self, index: ConnectionIndex, channel: &ChannelName) -> Option<&Past> {
+        Some(&self.by_client.get(&index)?.get(channel)?.past)
+    }
+
+    /// The page that a subscription has awaited is here.
+    pub(super) fn set_page(
         &mut self,
         index: ConnectionIndex,
         channel: &ChannelName,
-    ) -> Option<&mut Beginning> {
-        self.by_client.get_mut(&index)?.get_mut(channel)
+        page: Arc<Rewound>,
+    ) {
+        let request = self.take(index, channel).request;
+        let sharing = self.pages.entry(Arc::as_ptr(&page).addr()).or_default();
+        if *sharing == 0 {
+            self.bytes += page.bytes();
+        }
+        *sharing += 1;
+        let past = Past::Rewound(page);
+        self.insert(index, channel, Beginning { request, past });
     }
 
     pub(super) fn take(&mut self, index: ConnectionIndex, channel: &ChannelName) -> Beginning {
@@ -79,10 +103,40 @@ impl Beginnings {
         if of_client.is_empty() {
             self.by_client.remove(&index);
         }
-        beginning.unwrap_or_default()
+        (beginning.inspect(|it| self.release(it))).unwrap_or_default()
     }
 
     pub(super) fn remove(&mut self, index: ConnectionIndex) {
-        self.by_client.remove(&index);
+        for beginning in self.by_client.remove(&index).unwrap_or_default().values() {
+            self.release(beginning);
+        }
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes + self.by_client.len() * CLIENT_BYTES
+    }
+
+    /// The entries of a client, and an equal part of each of its pages.
+    pub(super) fn bytes_of(&self, index: ConnectionIndex) -> usize {
+        let part = |beginning: &Beginning| match &beginning.past {
+            Past::Rewound(page) => page.bytes() / self.pages[&Arc::as_ptr(page).addr()],
+            _ => 0,
+        };
+        let all = self.by_client.get(&index).into_iter().flatten();
+        all.map(|(_, beginning)| ENTRY_BYTES + part(beginning))
+            .sum()
+    }
+
+    fn release(&mut self, beginning: &Beginning) {
+        self.bytes -= ENTRY_BYTES;
+        if let Past::Rewound(page) = &beginning.past
+            && let Entry::Occupied(mut sharing) = self.pages.entry(Arc::as_ptr(page).addr())
+        {
+            *sharing.get_mut() -= 1;
+            if *sharing.get() == 0 {
+                sharing.remove();
+                self.bytes -= page.bytes();
+            }
+        }
     }
 }

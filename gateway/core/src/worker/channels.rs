@@ -1,6 +1,6 @@
 //! Subscriptions: which client receives which channel, and which channels the edge must follow.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
@@ -16,14 +16,14 @@ use super::beginnings::{Beginning, Beginnings, Past};
 use super::client::OpenClient;
 use super::clients::{Clients, Task};
 use super::counting::{Counting, is_counted};
+use super::follows::{Follows, PendingFollow};
 use super::misses::CacheMisses;
-use super::{Count, Effect, Rewinder};
+use super::{Count, rewinding};
 use crate::access::Basis;
 use crate::broadcast::{Broadcast, View};
 use crate::edge;
 use crate::fanout::{Fanout, Slice};
 use crate::hub::{Hub, Role, SubscribeOptions, Subscribed, Unfollowed};
-use crate::memory::EDGE_CHANNEL_BYTES;
 use crate::protocol::{Acknowledgement, Notice, Recover, Subscription};
 use crate::retained::Retained;
 use crate::step::{Delay, FollowId};
@@ -35,24 +35,11 @@ pub(super) struct Channels {
     pub(super) fanout: Fanout,
     pub(super) counting: Counting,
     pub(super) book: Arc<RuleBook>,
-    /// What the edge does not know yet. Bounded by the channels.
-    follows: BTreeMap<ChannelKey, PendingFollow>,
+    follows: Follows,
     /// The refused channels for which a signed client waits, until the edge knows that.
     signed: BTreeSet<ChannelKey>,
     pub(super) beginnings: Beginnings,
     misses: CacheMisses,
-}
-
-/// What the edge does not know of a channel yet. The latest replaces earlier ones.
-#[derive(Debug, Clone, Copy)]
-enum PendingFollow {
-    /// The channel has its first subscriber.
-    Follow(FollowId),
-    /// The channel has lost its last subscriber.
-    Unfollow,
-    /// The channel is followed already. Clients want to resume there, or its feed must learn of a
-    /// new subscriber.
-    Resume,
 }
 
 impl Channels {
@@ -62,7 +49,7 @@ impl Channels {
             fanout: Fanout::default(),
             counting: Counting::default(),
             book,
-            follows: BTreeMap::new(),
+            follows: Follows::default(),
             signed: BTreeSet::new(),
             beginnings: Beginnings::default(),
             misses: CacheMisses::default(),
@@ -169,12 +156,7 @@ impl Channels {
                 clients.count(Count::Plain);
             }
             if let (Recover::Rewind(rewind), &Past::Awaited(number, _)) = (recover, &past) {
-                let read = rewind.read(key.clone());
-                clients.effects.push(Effect::Rewind(Rewinder {
-                    read,
-                    index,
-                    number,
-                }));
+                rewinding::ask(clients, index, rewind.read(key.clone()), number);
             }
             self.beginnings
                 .insert(index, channel, Beginning { request, past });
@@ -193,9 +175,9 @@ impl Channels {
         if let Subscribed::First(follow) = subscribed {
             let earlier = self
                 .follows
-                .insert(key.clone(), PendingFollow::Follow(follow));
+                .insert(key.clone(), PendingFollow::Follow(follow, wish.enters));
             debug_assert!(
-                !matches!(earlier, Some(PendingFollow::Follow(_))),
+                !matches!(earlier, Some(PendingFollow::Follow(..))),
                 "follows and unfollows alternate"
             );
         }
@@ -341,8 +323,8 @@ impl Channels {
         position: Position,
         shown: Option<Position>,
     ) {
-        let beginning = self.beginnings.get_mut(index, &key.channel);
-        if let (Some(Past::Forbidden), Some(position)) = (beginning.map(|it| &it.past), shown) {
+        let past = self.beginnings.past(index, &key.channel);
+        if let (Some(Past::Forbidden), Some(position)) = (past, shown) {
             return clients.queue(index, Task::Forbid(key.clone(), position));
         }
         self.acknowledge(clients, index, key, shown, None);
@@ -457,12 +439,12 @@ impl Channels {
 
     /// Asks the edge for what the clients of a channel have missed.
     pub(super) fn ask_to_resume(&mut self, key: ChannelKey) {
-        self.follows.entry(key).or_insert(PendingFollow::Resume);
+        self.follows.resume(key);
     }
 
-    /// The memory of the subscriptions, and what the edge will need for those that it does not know yet.
+    /// The memory of the subscriptions.
     pub(super) fn memory(&self) -> usize {
-        self.hub.memory() + self.follows.len() * EDGE_CHANNEL_BYTES
+        self.hub.memory() + self.follows.bytes() + self.counting.bytes() + self.beginnings.bytes()
     }
 
     pub(super) fn has_news(&self) -> bool {
@@ -470,7 +452,7 @@ impl Channels {
     }
 
     pub(super) fn next_for_edge(&mut self, worker: WorkerId) -> Option<edge::Input> {
-        while let Some((key, pending)) = self.follows.pop_first() {
+        while let Some((key, pending)) = self.follows.pop() {
             let channel = self.hub.index(&key);
             debug_assert_eq!(
                 channel.is_none(),
@@ -479,7 +461,7 @@ impl Channels {
             );
             let cursor = channel.and_then(|channel| self.hub.ask(channel));
             return Some(match (pending, cursor) {
-                (PendingFollow::Follow(follow), cursor) => edge::Input::Follow {
+                (PendingFollow::Follow(follow, _), cursor) => edge::Input::Follow {
                     worker,
                     follow,
                     key,

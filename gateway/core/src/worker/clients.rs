@@ -112,8 +112,8 @@ pub(super) struct Watchlist {
 pub(super) struct Departure {
     pub(super) connection: ConnectionId,
     pub(super) app: Arc<App>,
-    /// Whether the gateway has moved it, so that it will be back soon.
-    pub(super) is_moved: bool,
+    /// The label of its end.
+    pub(super) reason: &'static str,
     pub(super) ending: Box<Ending>,
 }
 
@@ -198,7 +198,7 @@ impl<S: io::Write> Clients<S> {
         if is_held {
             client.output.hold(head);
         } else if !head.is_empty() {
-            client.output.outbox.push(head);
+            client.output.push_head(head);
         }
         let index = u32::try_from(self.table.insert(client))
             .expect("a worker has fewer than 2^32 connections");
@@ -367,8 +367,7 @@ impl<S: io::Write> Clients<S> {
         }
     }
 
-    /// Allows another search for clients that exceed the budget. To be called once per second.
-    pub(super) fn review_budget(&mut self) {
+    pub(super) fn check_budget(&self) {
         debug_assert_eq!(
             self.budget.waiting(),
             self.table
@@ -377,7 +376,6 @@ impl<S: io::Write> Clients<S> {
                 .sum::<usize>(),
             "the budget equals the outboxes"
         );
-        self.budget.look_again();
     }
 
     /// Frees memory after most clients have left. Returns whether they have.

@@ -12,7 +12,7 @@ use proto::namespace::Slow;
 use proto::position::{Offset, Position};
 
 use super::channels::Channels;
-use super::client::Stage;
+use super::client::{OpenClient, Stage};
 use super::clients::Clients;
 use super::watching::Watchlists;
 use super::{Count, Counts};
@@ -46,12 +46,17 @@ pub(super) enum Cause {
 
 impl Cause {
     /// Whether a publication waits until the client has read what is in its outbox.
-    fn postpones(self, broadcast: &Broadcast, outbox: &Outbox, room: usize) -> bool {
+    fn postpones(
+        self,
+        broadcast: &Broadcast,
+        (outbox, open): (&Outbox, &OpenClient),
+        room: usize,
+    ) -> bool {
         let is_full = match self {
             Self::Published { .. } => {
                 outbox.excess() > room && (outbox.owes() || broadcast.slow() == Slow::Gap)
             }
-            Self::Missed => outbox.bytes() > room,
+            Self::Missed => outbox.bytes() + open.session.held_bytes() > room,
             Self::Acknowledged => false,
         };
         is_full && broadcast.body().is_some()
@@ -131,7 +136,7 @@ impl<S: io::Write> Delivery<'_, S> {
                 self.end_user(recipient, broadcast, reason);
                 continue;
             }
-            if cause.postpones(broadcast, &client.output.outbox, room)
+            if cause.postpones(broadcast, (&client.output.outbox, open), room)
                 && view.encoding.encoder().is_replayable
             {
                 client.is_behind = true;

@@ -103,6 +103,10 @@ impl GuardedSession {
         self.ask(|session| session.bytes()).unwrap_or(0)
     }
 
+    pub(super) fn held_bytes(&self) -> usize {
+        self.ask(|session| session.held_bytes()).unwrap_or(0)
+    }
+
     pub(super) fn is_waiting(&self) -> bool {
         self.ask(|session| session.is_waiting()) == Some(true)
     }

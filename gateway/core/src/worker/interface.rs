@@ -114,6 +114,8 @@ pub enum Effect {
     Lookup(Lookup),
     /// Ask the owner for a page, after the worker's news for the edge, and return [`Input::Rewound`].
     Rewind(Rewinder),
+    /// This client has left, and needs no answers to its lookups and rewinds.
+    Abandon(ConnectionIndex),
     /// Pass this to the shell of the client's protocol.
     Report(Opaque),
     /// Log that this client was disconnected for reading too slowly, with some of its channels.
@@ -130,7 +132,7 @@ pub enum Effect {
 pub struct Lookup {
     /// What the shell should find.
     pub question: Opaque,
-    /// What it costs. The driver cancels a read when its connection ends.
+    /// What it costs.
     pub work: Work,
     /// The client.
     pub index: ConnectionIndex,
@@ -143,7 +145,9 @@ pub struct Lookup {
 pub struct Rewinder {
     /// The question for the owner.
     pub read: Read,
-    pub(super) index: ConnectionIndex,
+    /// The client.
+    pub index: ConnectionIndex,
+    pub(super) connection: ConnectionId,
     pub(super) number: u64,
 }
 

@@ -7,13 +7,13 @@ use proto::id::ConnectionId;
 use proto::time::Timestamp;
 
 use super::{Effect, Worker};
-use crate::memory::{Holder, choose_largest};
+use crate::memory::{Holder, Pressure, choose_largest};
 use crate::workers::ConnectionIndex;
 
 impl<S: io::Write> Worker<S> {
     /// The bytes that count against the budget.
     pub fn memory(&self) -> usize {
-        self.clients.memory() + self.channels.memory()
+        self.clients.memory() + self.channels.memory() + self.presence.bytes()
     }
 
     /// Sets what the socket of a client holds outside the kernel, as for TLS.
@@ -23,7 +23,32 @@ impl<S: io::Write> Worker<S> {
 
     /// The connections that would have to go if this worker alone freed this many bytes.
     pub fn largest(&self, excess: usize) -> Vec<Holder<(ConnectionIndex, ConnectionId)>> {
-        choose_largest(self.clients.holders(&self.channels.hub), excess)
+        let further = |index| {
+            self.channels.hub.memory_of(index)
+                + self.channels.beginnings.bytes_of(index)
+                + self.presence.bytes_of(index)
+        };
+        choose_largest(self.clients.holders(further), excess)
+    }
+
+    /// Disconnects its largest clients if the worker must not grow. Returns the
+    /// size of the last one.
+    pub fn limit_growth(&mut self, pressure: Pressure, effects: &mut Vec<Effect>) -> Option<usize> {
+        let excess = self.growth.excess(self.memory(), pressure)?;
+        let chosen = self.largest(excess);
+        for holder in &chosen {
+            self.close_for_memory(self.clients.now, *holder, effects);
+        }
+        self.flush(effects);
+        self.growth.floor = self.memory();
+        chosen.last().map(|holder| holder.bytes)
+    }
+
+    /// The budget is exceeded: stops waiting for clients to read the reason for their end.
+    pub fn drop_closed(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
+        self.advance(now);
+        self.clients.drop_closed();
+        self.settle(effects);
     }
 
     /// Disconnects one of these, unless it has left meanwhile.

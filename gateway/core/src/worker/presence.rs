@@ -1,6 +1,6 @@
 //! Members of presence channels, and clients that have signed in as a user.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,12 +17,13 @@ use super::beginnings::{Beginning, Past};
 use super::channels::Channels;
 use super::clients::{Clients, Departure};
 use super::delivery::{Cause, Delivery};
+use super::memberships::Memberships;
 use super::resuming::Replay;
 use super::rewinding;
 use crate::broadcast::Broadcast;
 use crate::edge;
 use crate::hub::{Hub, NewMember, ResumedSubscriber, Role, Subscribed};
-use crate::protocol::{Acknowledgement, Notice, Recover, Subscription};
+use crate::protocol::{Acknowledgement, CloseReason, Notice, Recover, Subscription};
 use crate::retained::Retained;
 use crate::step::Place;
 use crate::workers::ConnectionIndex;
@@ -34,12 +35,12 @@ const GRACE: Duration = Duration::from_secs(1);
 /// The grace of a client that the gateway has moved. It also has to get new signatures.
 const GRACE_OF_MOVED: Duration = Duration::from_secs(10);
 
-/// Joins and exits that the edge does not know yet, in order. Bounded by the members.
+/// The memberships of a worker's clients.
 #[derive(Debug, Default)]
 pub(super) struct Presence {
+    /// Joins and exits that the edge does not know yet, in order.
     changes: VecDeque<edge::Input>,
-    /// The memberships that do not depend on a subscription.
-    registered: BTreeMap<ConnectionIndex, Vec<ChannelKey>>,
+    memberships: Memberships,
 }
 
 /// What a client receives when it has become a member, or may watch the members.
@@ -66,6 +67,7 @@ impl Presence {
             Some((key, _)) => key,
         };
         clients.set_pending(index);
+        self.memberships.insert(index, &key, &user, false);
         if !matches!(subscription.recover, Recover::Rewind(_))
             || subscription.authorization.rights().past.is_err()
         {
@@ -127,7 +129,7 @@ impl Presence {
             return;
         };
         let (key, worker) = (connection.key(channel), clients.worker);
-        self.registered.entry(index).or_default().push(key.clone());
+        self.memberships.insert(index, &key, &user, true);
         self.changes.push_back(edge::Input::Register {
             place: Place { worker, index },
             key,
@@ -157,18 +159,21 @@ impl Presence {
             },
             |()| Notice::Entered(channel),
         );
-        if self
-            .registered
-            .get(&index)
-            .is_some_and(|keys| keys.contains(key))
-        {
+        if self.memberships.is_registered(index, key) {
             clients.notify(hub, index, notice);
         }
     }
 
-    fn unregister(&mut self, index: ConnectionIndex, key: &ChannelKey) -> bool {
-        let keys = self.registered.get_mut(&index);
-        keys.is_some_and(|keys| keys.extract_if(.., |other| other == key).count() > 0)
+    /// A subscription has become a member.
+    pub(super) fn welcomed(&mut self, index: ConnectionIndex, key: &ChannelKey) {
+        self.memberships.welcomed(index, key);
+    }
+
+    /// A subscription does not become a member.
+    pub(super) fn refused(&mut self, index: ConnectionIndex, key: &ChannelKey) {
+        if !self.memberships.is_registered(index, key) {
+            self.memberships.remove(index, key);
+        }
     }
 
     /// A client wants to learn whether the user of a channel is online.
@@ -188,7 +193,7 @@ impl Presence {
         connection: ConnectionId,
         key: &ChannelKey,
     ) {
-        if self.unregister(index, key)
+        if self.memberships.remove(index, key)
             || channels.hub.has(index, key) && channels.rules(key).has_roster()
         {
             self.changes.push_back(edge::Input::Exit {
@@ -206,14 +211,15 @@ impl Presence {
         index: ConnectionIndex,
         departure: &Departure,
     ) {
-        let grace = if departure.is_moved {
-            GRACE_OF_MOVED
-        } else {
-            GRACE
+        let grace = match departure.reason {
+            reason if reason == CloseReason::Rebalanced.label() => Some(GRACE_OF_MOVED),
+            // Its memory is needed now.
+            reason if reason == CloseReason::Full.label() => None,
+            _ => Some(GRACE),
         };
-        for key in self.registered.remove(&index).unwrap_or_default() {
+        for key in self.memberships.remove_all(index) {
             // A client that returns has another connection, so only users are worth waiting for.
-            let grace = (!key.channel.kind().lists_connections()).then_some(grace);
+            let grace = grace.filter(|_| !key.channel.kind().lists_connections());
             let connection = departure.connection;
             self.changes.push_back(edge::Input::Exit {
                 key,
@@ -225,7 +231,7 @@ impl Presence {
             let rules = channels.rules(key);
             if rules.has_roster() && !is_watcher {
                 // Members that are only counted leave without notice to others.
-                let grace = (rules.presence != Some(namespace::Presence::Count)).then_some(grace);
+                let grace = grace.filter(|_| rules.presence != Some(namespace::Presence::Count));
                 let (key, connection) = (key.clone(), departure.connection);
                 self.changes.push_back(edge::Input::Exit {
                     key,
@@ -234,6 +240,20 @@ impl Presence {
                 });
             }
         }
+    }
+
+    /// The memory of the memberships, here and at the edge.
+    pub(super) fn bytes(&self) -> usize {
+        self.memberships.bytes() + self.changes.capacity() * size_of::<edge::Input>()
+    }
+
+    pub(super) fn bytes_of(&self, index: ConnectionIndex) -> usize {
+        self.memberships.bytes_of(index)
+    }
+
+    /// Frees what a crowd has left.
+    pub(super) fn shrink(&mut self) {
+        self.changes.shrink_to(2 * self.changes.len());
     }
 
     pub(super) fn has_news(&self) -> bool {
@@ -265,6 +285,11 @@ impl Welcome {
         else {
             return;
         };
+        // Encoding thousands of lists that are dropped at once would delay all other clients.
+        let bytes = self.users.bytes();
+        if recipient.role == Role::Member && delivery.clients.has_no_room_for(bytes) {
+            return delivery.clients.close_for_memory(index, bytes);
+        }
         if !is_live && !fanout.is_busy(channel) {
             delivery.channels.ask_to_resume(key.clone());
         }

@@ -148,13 +148,9 @@ impl<S: io::Write> Delivery<'_, S> {
     }
 
     /// The page that a subscriber receives with its acknowledgement, if it rewinds.
-    fn page_for(
-        &mut self,
-        key: &ChannelKey,
-        subscriber: &ResumedSubscriber,
-    ) -> Option<Arc<Rewound>> {
+    fn page_for(&self, key: &ChannelKey, subscriber: &ResumedSubscriber) -> Option<Arc<Rewound>> {
         let index = subscriber.recipient.connection;
-        match &self.channels.beginnings.get_mut(index, &key.channel)?.past {
+        match self.channels.beginnings.past(index, &key.channel)? {
             Past::Rewound(page) => Some(Arc::clone(page)),
             _ => None,
         }

@@ -22,6 +22,7 @@ mod compression;
 mod crowd;
 mod event_streams;
 mod evidence;
+mod memory;
 mod moving;
 mod panics;
 mod readers;

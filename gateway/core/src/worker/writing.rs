@@ -133,12 +133,12 @@ impl<S: io::Write> Writer<'_, S> {
         if !self.clients.budget.is_exceeded() {
             return;
         }
-        let waiting = self
-            .clients
-            .iter_open()
-            .map(|(index, client)| (client.counted, index));
-        let slow: Vec<_> = waiting.filter(|(bytes, _)| *bytes > 0).collect();
-        for (bytes, index) in self.clients.budget.relieve(slow.into_iter()) {
+        for (bytes, index) in self.clients.budget.relieve(self.clients.waiting()) {
+            // A client that was closed earlier can still hold a large frame that has begun.
+            if self.clients.connection(index).is_none() {
+                self.clients.lose(index);
+                continue;
+            }
             let message =
                 format!("the server has no room for the {bytes} bytes that wait for this client");
             self.clients.cut_off(self.hub, index, message);

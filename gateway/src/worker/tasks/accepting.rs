@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use proto::time::Timestamp;
 use tokio::net::TcpStream;
+use tokio::sync::mpsc;
 
 use super::sockets::read;
 use super::{Worker, count_socket};
@@ -14,6 +15,15 @@ use crate::worker::Takeover;
 use crate::worker::socket::Socket;
 
 impl Worker {
+    /// A new connection can bring many subscriptions, so it waits while the budget is exceeded.
+    pub(in crate::worker) async fn next_takeover(
+        &self,
+        takeovers: &mut mpsc::Receiver<Takeover>,
+    ) -> Option<Takeover> {
+        self.budget.room().await;
+        takeovers.recv().await
+    }
+
     /// Takes a connection over and begins to read it.
     pub(in crate::worker) fn accept(self: &Arc<Self>, takeover: Takeover) {
         let (client, stream, leftover) = match self.open(takeover) {
@@ -29,8 +39,6 @@ impl Worker {
         if !leftover.is_empty() {
             self.guarded(client, || self.receive(client, &leftover));
         }
-        // TLS may hold what followed the leftover. The socket does not become readable for that.
-        while self.holds_input(client) && self.guarded(client, || self.on_readable(client)) {}
         self.flush();
     }
 
@@ -60,7 +68,6 @@ impl Worker {
                 tls,
                 reader: None,
                 writer: None,
-                lookup: None,
                 permit: client.permit,
                 pending,
             },

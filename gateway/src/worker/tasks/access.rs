@@ -66,12 +66,17 @@ impl Access {
         .await
     }
 
-    /// The result of [`largest`](crate::core::worker::Worker::largest).
+    /// The result of [`largest`](crate::core::worker::Worker::largest), after closed clients are dropped.
     pub(crate) async fn largest(
         &self,
         excess: usize,
     ) -> Vec<Holder<(ConnectionIndex, ConnectionId)>> {
-        let largest = self.run(move |worker| worker.state().core.largest(excess));
+        let largest = self.run(move |worker| {
+            worker.call(|state| {
+                state.core.drop_closed(Timestamp::now(), &mut state.effects);
+                state.core.largest(excess)
+            })
+        });
         largest.await.unwrap_or_default()
     }
 

@@ -12,9 +12,24 @@ use super::{Worker, count_socket, lock};
 use crate::core::hub::ConnectionIndex;
 use crate::worker::TICK;
 
+/// So much input is read although the budget is exceeded.
+const LITTLE_BYTES: u64 = 512;
+
+/// Reads a socket. At the beginning TLS may hold input, for which the socket does not become readable.
 pub(super) async fn read(worker: Arc<Worker>, client: ConnectionIndex, stream: Arc<TcpStream>) {
-    while stream.readable().await.is_ok() {
-        worker.budget.room().await;
+    let mut holds_input = true;
+    loop {
+        holds_input = holds_input && worker.holds_input(client);
+        if !holds_input && stream.readable().await.is_err() {
+            return;
+        }
+        // A ping or a newcomer's subscription must not queue behind a crowd with large inputs.
+        let budget = &worker.budget;
+        if budget.is_exceeded()
+            && (holds_input || budget.pressure().is_urgent() || !has_little_input(&stream))
+        {
+            budget.room().await;
+        }
         if !worker.guarded(client, || worker.on_readable(client)) {
             return;
         }
@@ -23,12 +38,8 @@ pub(super) async fn read(worker: Arc<Worker>, client: ConnectionIndex, stream: A
     }
 }
 
-/// Reads a socket that was paused. TLS may hold input, for which the socket does not become readable.
-pub(super) async fn resume(worker: Arc<Worker>, client: ConnectionIndex, stream: Arc<TcpStream>) {
-    while worker.holds_input(client) && worker.guarded(client, || worker.on_readable(client)) {
-        tokio::task::yield_now().await;
-    }
-    read(worker, client, stream).await;
+fn has_little_input(stream: &TcpStream) -> bool {
+    rustix::io::ioctl_fionread(stream).is_ok_and(|bytes| bytes <= LITTLE_BYTES)
 }
 
 /// Notices the end of a socket that is not read.

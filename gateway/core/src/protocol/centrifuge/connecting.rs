@@ -43,7 +43,7 @@ pub(super) struct Connecting {
     /// The channels of its user and its session that are not acknowledged yet.
     unreached: Vec<ChannelName>,
     held: Vec<Bytes>,
-    held_bytes: usize,
+    pub(super) held_bytes: usize,
 }
 
 impl Connecting {

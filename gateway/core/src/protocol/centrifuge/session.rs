@@ -242,6 +242,13 @@ impl Session for Centrifuge {
         self.info.len() + of_extras + of_reply + of_subscriptions
     }
 
+    fn held_bytes(&self) -> usize {
+        match &self.stage {
+            Stage::Connecting(connecting) => connecting.held_bytes,
+            _ => 0,
+        }
+    }
+
     fn is_waiting(&self) -> bool {
         match &self.wait {
             Wait::Nothing => matches!(self.stage, Stage::Connecting(_)),

@@ -57,7 +57,7 @@ impl<S: io::Write> Clients<S> {
         let farewell = self.end_with(index, close, close.reason.label());
         self.observer.dropping = 0;
         if let Some(client) = self.get_mut(index) {
-            client.output.outbox.drop_unsent();
+            client.output.drop_unsent();
             client.output.outbox.shrink();
         }
         if let Some(farewell) = farewell {
@@ -229,7 +229,7 @@ impl<S: io::Write> Clients<S> {
             return false;
         };
         if client.output.set_suspended(false) {
-            client.output.outbox.drop_unsent();
+            client.output.drop_unsent();
         }
         let (transport, is_plain) = (client.transport(), client.is_plain);
         let Stage::Open(OpenClient {
@@ -241,6 +241,9 @@ impl<S: io::Write> Clients<S> {
         else {
             unreachable!("the client is open");
         };
+        if account.as_deref().is_some_and(Account::has_requests) {
+            self.effects.push(Effect::Abandon(index));
+        }
         // The socket is read again, for the end of the handshake.
         if account.is_some_and(|account| account.is_paused) {
             self.effects.push(Effect::Resume(index));
@@ -260,13 +263,12 @@ impl<S: io::Write> Clients<S> {
             is_plain,
             was_accepted,
         });
-        let is_moved = label == CloseReason::Rebalanced.label();
         self.queue(
             index,
             Task::Depart(Departure {
                 connection: connection.id(),
                 app,
-                is_moved,
+                reason: label,
                 ending,
             }),
         );

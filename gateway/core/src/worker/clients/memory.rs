@@ -2,17 +2,20 @@
 //! input and each task.
 
 use std::io;
+use std::time::Duration;
 
 use proto::id::ConnectionId;
 
 use super::Clients;
-use crate::hub::Hub;
 use crate::memory::{CONNECTION_BYTES, Holder};
 use crate::protocol::{Close, CloseReason};
+use crate::worker::client::Stage;
 use crate::workers::ConnectionIndex;
 
 /// A frame that has begun is kept for the client, unless it is larger than this.
 const TORN_BYTES_MAX: usize = 64 * 1_024;
+/// How long a client has for the reason of its end while the budget is exceeded.
+const CLOSE_PATIENCE_MIN: Duration = Duration::from_millis(100);
 
 /// The bytes of the clients, without outboxes and subscriptions. They are not in the table of clients,
 /// because a delivery does not read them.
@@ -66,37 +69,57 @@ impl<S: io::Write> Clients<S> {
         }
     }
 
-    /// A client that is being closed counts only with its outbox. It is gone within seconds, and others
-    /// must not be closed for it meanwhile.
     fn count_with_socket(&mut self, index: ConnectionIndex, of_socket: u32) {
         let Some(client) = self.get(index) else {
             return;
         };
-        let of_open = client.open().map_or(0, |open| {
-            CONNECTION_BYTES
-                + of_socket as usize
-                + client.websocket.as_ref().map_or(0, |it| it.bytes())
+        let of_session = client.open().map_or(0, |open| {
+            client.websocket.as_ref().map_or(0, |it| it.bytes())
                 + open.account.as_ref().map_or(0, |account| account.bytes())
                 + open.session.bytes()
         });
-        let bytes = u32::try_from(of_open + client.output.outbox.overhead()).unwrap_or(u32::MAX);
+        let bytes =
+            CONNECTION_BYTES + of_socket as usize + client.output.outbox.overhead() + of_session;
+        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
         self.sizes.set(index, Size { bytes, of_socket });
     }
 
-    /// The open clients with their sizes.
+    /// The open clients with their sizes. `further`: what the other parts hold for one.
     pub(in crate::worker) fn holders(
         &self,
-        hub: &Hub,
+        further: impl Fn(ConnectionIndex) -> usize,
     ) -> Vec<Holder<(ConnectionIndex, ConnectionId)>> {
         let holders = self.iter_open().filter_map(|(index, client)| {
             let connection = &client.open()?.connection;
             Some(Holder {
-                bytes: self.sizes.get(index).bytes as usize + client.counted + hub.memory_of(index),
+                bytes: self.sizes.get(index).bytes as usize + client.counted + further(index),
                 since: connection.opened_at(),
                 key: (index, connection.id()),
             })
         });
         holders.collect()
+    }
+
+    /// Drops the clients that were closed a moment ago, and are still here.
+    pub(in crate::worker) fn drop_closed(&mut self) {
+        let late = self.table.iter().filter(|(_, client)| {
+            matches!(client.stage, Stage::Closing { since } if self.now.since(since) >= CLOSE_PATIENCE_MIN)
+        });
+        for index in Vec::from_iter(late.map(|(index, _)| ConnectionIndex(index as u32))) {
+            self.lose(index);
+        }
+    }
+
+    /// The bytes that wait for each client, also for those that are being closed.
+    pub(in crate::worker) fn waiting(&self) -> impl Iterator<Item = (usize, ConnectionIndex)> {
+        let slow = self.table.iter().filter(|(_, client)| client.counted > 0);
+        slow.map(|(index, client)| (client.counted, ConnectionIndex(index as u32)))
+    }
+
+    /// Whether the client of a further answer would be the first to be disconnected, because the outboxes
+    /// are full.
+    pub(in crate::worker) fn has_no_room_for(&self, bytes: usize) -> bool {
+        !self.budget.fits(bytes) && self.waiting().all(|(other, _)| other <= bytes)
     }
 
     /// Disconnects a client for its size, and drops what it holds.

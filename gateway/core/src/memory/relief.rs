@@ -1,0 +1,175 @@
+//! Chooses the connections that a gateway closes when its budget is exceeded.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use proto::time::Timestamp;
+
+/// For so long, small connections wait for bytes that go by themselves. Large inputs wait meanwhile.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// A connection that could be closed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Holder<K> {
+    /// Its own bytes, and an equal part of each of its channels.
+    pub bytes: usize,
+    /// When it was opened.
+    pub since: Timestamp,
+    /// Identifies it.
+    pub key: K,
+}
+
+/// The state of a budget.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Pressure {
+    /// The sum of all that counts.
+    pub bytes: usize,
+    /// The budget.
+    pub bytes_max: usize,
+    /// Most bytes that all requests may hold beyond their ledgers.
+    pub excess_max: usize,
+}
+
+/// Stops the growth of one worker while the budget is far exceeded. Pausing its input is not enough:
+/// replays and lists that were asked for earlier keep arriving, faster than all threads can be asked
+/// for their largest connections.
+#[derive(Debug, Default)]
+pub(crate) struct Growth {
+    /// The least size of the worker since the budget has been far exceeded.
+    pub(crate) floor: usize,
+}
+
+impl Growth {
+    /// Takes the size of the worker. Returns the bytes that it must free now.
+    pub(crate) fn excess(&mut self, bytes: usize, pressure: Pressure) -> Option<usize> {
+        if !pressure.is_urgent() || bytes < self.floor {
+            self.floor = bytes;
+        }
+        // A search visits all connections, so small amounts add up first.
+        let grown = Some(bytes - self.floor).filter(|grown| *grown > pressure.bytes_max / 64)?;
+        Some(grown.min(pressure.beyond_mark()))
+    }
+}
+
+impl Pressure {
+    /// Whether the budget is far exceeded.
+    pub fn is_urgent(self) -> bool {
+        self.bytes.saturating_sub(self.bytes_max) > self.bytes_max / 16
+    }
+
+    /// The bytes that have to go, so that an eighth of the budget is free.
+    pub fn beyond_mark(self) -> usize {
+        let mark = self.bytes_max - self.bytes_max / 8;
+        self.bytes.saturating_sub(mark)
+    }
+
+    /// Whether a request may hold `more` bytes beyond its ledger, while others hold `excess`. They must fit
+    /// into the free budget, because closing connections cannot reclaim them.
+    pub fn admits_excess(self, excess: usize, more: usize) -> bool {
+        excess + more <= self.excess_max && self.bytes.saturating_add(more) <= self.bytes_max
+    }
+
+    /// Chooses among some of this many connections, when the budget has been exceeded for so long.
+    ///
+    /// One with less than half of the average stays at first. If only such are left, the sum consists of
+    /// bytes that usually go by themselves: those of ledgers, and of clients that were closed already.
+    pub fn choose<K>(
+        self,
+        holders: impl Iterator<Item = Holder<K>>,
+        connections: usize,
+        lasted: Duration,
+    ) -> Vec<Holder<K>> {
+        let least = match lasted < PATIENCE {
+            true => self.bytes.min(self.bytes_max) / connections.max(1) / 2,
+            false => 0,
+        };
+        let large = holders.filter(|holder| holder.bytes >= least);
+        choose_largest(large.collect(), self.beyond_mark())
+    }
+}
+
+/// The connections that have to go, so that this many bytes become free. Sizes are rounded down to a
+/// power of two, and the youngest of equals go first. So clients that return do not displace their equals.
+pub fn choose_largest<K>(mut all: Vec<Holder<K>>, mut excess: usize) -> Vec<Holder<K>> {
+    all.sort_by_key(|holder| Reverse((holder.bytes.checked_ilog2(), holder.since)));
+    let goes = |holder: &Holder<K>| {
+        let goes = excess > 0;
+        excess = excess.saturating_sub(holder.bytes);
+        goes
+    };
+    all.into_iter().take_while(goes).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The sizes of the connections that are closed, beside `unowned` bytes in a budget of 800.
+    fn closed(sizes: &[usize], unowned: usize, lasted: Duration) -> Vec<usize> {
+        let pressure = Pressure {
+            bytes: sizes.iter().sum::<usize>() + unowned,
+            bytes_max: 800,
+            excess_max: 0,
+        };
+        let holders = sizes.iter().map(|&bytes| Holder {
+            bytes,
+            since: Timestamp(0),
+            key: (),
+        });
+        let chosen = pressure.choose(holders, sizes.len(), lasted);
+        chosen.iter().map(|holder| holder.bytes).collect()
+    }
+
+    #[test]
+    fn small_connections_are_not_closed_at_once_for_bytes_that_they_do_not_hold() {
+        assert_eq!(closed(&[4, 4, 4, 4], 900, Duration::ZERO), [0; 0]);
+        assert_eq!(closed(&[4, 200, 4, 4], 900, Duration::ZERO), [200]);
+        assert_eq!(closed(&[40, 40, 40, 40], 650, PATIENCE), [40; 3]);
+    }
+
+    #[test]
+    fn small_connections_are_closed_if_they_fill_the_budget_themselves() {
+        assert_eq!(closed(&[10; 81], 0, Duration::ZERO), [10; 11]);
+    }
+
+    #[test]
+    fn far_beyond_the_budget_a_worker_frees_what_it_has_gained() {
+        let mut growth = Growth::default();
+        let steps = [
+            (100, 640),
+            (140, 680),
+            (145, 685),
+            (155, 695),
+            (90, 690),
+            (290, 890),
+        ];
+        let freed = steps.map(|(own, bytes)| {
+            growth.excess(
+                own,
+                Pressure {
+                    bytes,
+                    bytes_max: 640,
+                    excess_max: 0,
+                },
+            )
+        });
+        assert_eq!(freed, [None, None, None, Some(15), None, Some(200)]);
+    }
+
+    #[test]
+    fn the_largest_connections_go_and_of_equals_the_youngest() {
+        let holders = [(4_000, 9), (70_000, 1), (65_536, 2), (200_000, 0)];
+        let holder = |(key, (bytes, at))| Holder {
+            bytes,
+            since: Timestamp(at),
+            key,
+        };
+        let chosen = |excess| {
+            let all = (0..).zip(holders).map(holder).collect();
+            Vec::from_iter(choose_largest(all, excess).iter().map(|it| it.key))
+        };
+        assert_eq!(chosen(0), [0; 0]);
+        assert_eq!(chosen(200_001), [3, 2]);
+        assert_eq!(chosen(usize::MAX), [3, 2, 1, 0]);
+    }
+}

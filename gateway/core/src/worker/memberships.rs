@@ -1,0 +1,99 @@
+//! In which channels each client is a member, and what that costs. A membership is **registered** if it
+//! does not depend on a subscription.
+
+use std::collections::BTreeMap;
+
+use proto::channel::ChannelKey;
+use proto::presence::User;
+
+use crate::memory::MEMBER_BYTES;
+use crate::workers::ConnectionIndex;
+
+#[derive(Debug, Default)]
+pub(super) struct Memberships {
+    by_client: BTreeMap<ConnectionIndex, Vec<Membership>>,
+    bytes: usize,
+}
+
+#[derive(Debug)]
+struct Membership {
+    key: ChannelKey,
+    bytes: u32,
+    /// The part that its user will take in the channel's list. Until the welcome, no list counts it.
+    awaited_bytes: u32,
+    is_registered: bool,
+}
+
+impl Memberships {
+    pub(super) fn insert(
+        &mut self,
+        index: ConnectionIndex,
+        key: &ChannelKey,
+        user: &User,
+        is_registered: bool,
+    ) {
+        let awaited_bytes = if is_registered { 0 } else { user.bytes() };
+        let bytes = MEMBER_BYTES + user.bytes() + awaited_bytes;
+        self.bytes += bytes;
+        // Most clients have only one.
+        let own = (self.by_client.entry(index)).or_insert_with(|| Vec::with_capacity(1));
+        own.push(Membership {
+            key: key.clone(),
+            bytes: bytes as u32,
+            awaited_bytes: awaited_bytes as u32,
+            is_registered,
+        });
+    }
+
+    /// The list of the channel has the user now.
+    pub(super) fn welcomed(&mut self, index: ConnectionIndex, key: &ChannelKey) {
+        let mut own = self.by_client.get_mut(&index).into_iter().flatten();
+        if let Some(membership) = own.find(|it| it.key == *key) {
+            let listed = std::mem::take(&mut membership.awaited_bytes);
+            membership.bytes -= listed;
+            self.bytes -= listed as usize;
+        }
+    }
+
+    pub(super) fn is_registered(&self, index: ConnectionIndex, key: &ChannelKey) -> bool {
+        self.of(index).any(|it| it.is_registered && it.key == *key)
+    }
+
+    /// Returns whether the membership was registered.
+    pub(super) fn remove(&mut self, index: ConnectionIndex, key: &ChannelKey) -> bool {
+        let Some(own) = self.by_client.get_mut(&index) else {
+            return false;
+        };
+        let mut was_registered = false;
+        for ended in own.extract_if(.., |it| it.key == *key) {
+            self.bytes -= ended.bytes as usize;
+            was_registered |= ended.is_registered;
+        }
+        if own.is_empty() {
+            self.by_client.remove(&index);
+        }
+        was_registered
+    }
+
+    /// Returns the channels of the registered memberships.
+    pub(super) fn remove_all(
+        &mut self,
+        index: ConnectionIndex,
+    ) -> impl Iterator<Item = ChannelKey> + use<> {
+        self.bytes -= self.bytes_of(index);
+        let own = self.by_client.remove(&index).into_iter().flatten();
+        own.filter(|it| it.is_registered).map(|it| it.key)
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(super) fn bytes_of(&self, index: ConnectionIndex) -> usize {
+        self.of(index).map(|it| it.bytes as usize).sum()
+    }
+
+    fn of(&self, index: ConnectionIndex) -> impl Iterator<Item = &Membership> {
+        self.by_client.get(&index).into_iter().flatten()
+    }
+}
