@@ -64,6 +64,21 @@ impl Certificate {
         handshake(server, self.authority.clone(), protocol).await
     }
 
+    /// Does a handshake on this socket, and negotiates a protocol.
+    pub async fn negotiate(
+        &self,
+        socket: TcpStream,
+        protocol: &str,
+    ) -> Result<TlsStream<TcpStream>> {
+        encrypt(
+            socket,
+            self.authority.clone(),
+            protocol,
+            rustls::DEFAULT_VERSIONS,
+        )
+        .await
+    }
+
     /// Does a handshake for HTTP/1.1 on this socket, with one version of TLS.
     pub async fn encrypt(
         &self,

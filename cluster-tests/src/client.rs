@@ -400,7 +400,9 @@ impl EventStream {
         let (mut stream, mut head) = (BufReader::new(stream), String::new());
         while !head.ends_with("\r\n\r\n") {
             let read = timeout(PATIENCE, stream.read_line(&mut head)).await;
-            ensure!(read.context("nothing came")?? > 0, "the stream ended");
+            if read.context("nothing came")?? == 0 {
+                return Err(std::io::Error::from(std::io::ErrorKind::UnexpectedEof).into());
+            }
         }
         Ok(Self {
             stream,

@@ -3,7 +3,7 @@
 //! closes the largest connections. Closing needs no room, so this cannot deadlock.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -39,6 +39,8 @@ struct Shared {
     /// The part that requests hold beyond their ledgers.
     excess: AtomicUsize,
     gauge: IntGauge,
+    /// Whether the sum has been within the budget since connections were last closed.
+    has_fallen: AtomicBool,
     exceeded: Notify,
     relieved: Notify,
 }
@@ -65,6 +67,7 @@ impl Budget {
             bytes: AtomicUsize::new(0),
             excess: AtomicUsize::new(0),
             gauge,
+            has_fallen: AtomicBool::new(false),
             exceeded: Notify::new(),
             relieved: Notify::new(),
         }))
@@ -97,6 +100,8 @@ impl Budget {
         shared.gauge.add(change as i64);
         if sum > shared.bytes_max {
             shared.exceeded.notify_one();
+        } else if sum.wrapping_sub(change) > shared.bytes_max {
+            shared.has_fallen.store(true, Ordering::SeqCst);
         }
     }
 
@@ -147,11 +152,13 @@ impl Budget {
                 self.0.exceeded.notified().await;
             }
             let lasted = exceeded_since.get_or_insert_with(Instant::now).elapsed();
+            self.0.has_fallen.store(false, Ordering::SeqCst);
             self.close_largest(&workers, &servers, &admission, lasted)
                 .await;
             for _ in 0..PAUSES_MAX {
                 tokio::time::sleep(PAUSE).await;
-                if !self.is_exceeded() {
+                // New connections may have filled it again already.
+                if self.0.has_fallen.load(Ordering::SeqCst) || !self.is_exceeded() {
                     exceeded_since = None;
                     self.0.relieved.notify_waiters();
                     break;
@@ -203,7 +210,7 @@ impl Budget {
     /// Connections of this size or more were closed.
     pub(crate) fn report_closing(&self, least: usize) {
         let cause = format!(
-            "its clients have filled {} MiB; it has closed those that held about {} KiB or more",
+            "its clients may hold {} MiB together; it has closed those that needed about {} KiB or more",
             self.0.bytes_max >> 20,
             least >> 10,
         );

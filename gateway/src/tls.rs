@@ -157,8 +157,16 @@ impl Tls {
     }
 
     /// Does the TLS handshake. `None`: it failed or timed out.
-    pub(crate) async fn accept(&self, stream: TcpStream) -> Option<Stream> {
-        let accepting = self.acceptor.accept(stream);
+    pub(crate) async fn accept(
+        &self,
+        stream: TcpStream,
+        mut before_read: impl FnMut(&TcpStream),
+    ) -> Option<Stream> {
+        let mut accepting = self.acceptor.accept(stream);
+        let accepting = std::future::poll_fn(|cx| {
+            accepting.get_ref().into_iter().for_each(&mut before_read);
+            std::pin::Pin::new(&mut accepting).poll(cx)
+        });
         match tokio::time::timeout(HANDSHAKE, accepting).await {
             Ok(Ok(stream)) => Some(stream),
             Ok(Err(error)) => {

@@ -7,7 +7,6 @@
 //! Each connection has a small task that waits for input. All of them share one read
 //! buffer. While a socket is full, a second task waits for room.
 
-mod lookups;
 mod mailbox;
 mod recording;
 mod socket;
@@ -231,7 +230,7 @@ async fn run(
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut drain = tokio::time::interval(DRAIN_INTERVAL);
     drain.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut leaving = false;
+    let (mut leaving, mut held) = (false, None);
     let mut apps = worker.apps();
     loop {
         let wants_mail = !worker.is_full();
@@ -252,7 +251,7 @@ async fn run(
                 }
             }
             Ok(()) = restarts.changed() => worker.restart(*restarts.borrow()),
-            Some(mut takeover) = worker.next_takeover(&mut takeovers) => {
+            Some(mut takeover) = worker.next_takeover(&mut takeovers, &mut held) => {
                 if restarts.borrow().is_some() {
                     takeover.client.refuse_for_restart();
                 }

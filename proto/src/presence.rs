@@ -180,7 +180,7 @@ mod tests {
         assert!(users.apply(&came(1, "a", "1")));
         assert!(!users.apply(&came(2, "a", "2")));
         assert!(!users.apply(&went(1, "a", false)));
-        let info = users.iter().next().and_then(|user| user.info);
+        let info = users.iter().next().and_then(|user| user.info.clone());
         assert_eq!(
             info.as_deref(),
             Some("1"),

@@ -394,7 +394,7 @@ impl Worker {
                 Effect::Pause(_) | Effect::Resume(_) => {}
                 // A client that reads again makes room.
                 Effect::AwaitRoom(_) | Effect::Count(_) => {}
-                Effect::TooSlow(..) | Effect::Abandon(_) => {}
+                Effect::TooSlow(..) | Effect::TooLarge(_) | Effect::Abandon(_) => {}
                 Effect::Observed(event) => self.observed.push(*event),
                 Effect::Report(report) => {
                     if let Some(Report::Stream(_, change)) = report.get() {

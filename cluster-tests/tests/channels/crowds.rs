@@ -22,6 +22,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
+use tokio_tungstenite::tungstenite::{self, error::ProtocolError};
 
 use crate::observation::node_conditions::status_says;
 use behaviours::{Behaviour, OverTls, bearer};
@@ -147,6 +148,21 @@ async fn no_behaviour_holds_more_memory_than_is_counted() -> Result<()> {
     Ok(())
 }
 
+/// Whether the gateway has closed a connection before it has answered its request.
+fn is_close(error: &anyhow::Error) -> bool {
+    use std::io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
+    error.chain().any(|cause| {
+        let kind = cause.downcast_ref().map(std::io::Error::kind);
+        matches!(kind, Some(BrokenPipe | ConnectionReset | UnexpectedEof))
+            || matches!(
+                cause.downcast_ref(),
+                Some(tungstenite::Error::Protocol(
+                    ProtocolError::HandshakeIncomplete
+                ))
+            )
+    })
+}
+
 #[tokio::test]
 async fn a_drawn_crowd_loses_its_largest_connections_and_others_are_served() -> Result<()> {
     let cluster = start(&["--memory-limit", "128MiB", "--workers", "2"]).await?;
@@ -160,12 +176,12 @@ async fn a_drawn_crowd_loses_its_largest_connections_and_others_are_served() -> 
     let (mut random, mut clients) = (StdRng::seed_from_u64(seed), JoinSet::new());
     for number in 0..if is_soak() { 5_000 } else { 400 } {
         let behaviour = Behaviour::ALL.choose(&mut random).context("a behaviour")?;
-        // The gateway may close a client before it has begun.
-        if let Err(error) = behaviour
+        match behaviour
             .begin((gateway, number), &histories, &mut clients)
             .await
         {
-            println!("{behaviour:?}: {error:#}");
+            Err(error) if !is_close(&error) => return Err(error.context(format!("{behaviour:?}"))),
+            _begun_or_closed => {}
         }
     }
     let mut newcomer = Pusher::connect(gateway).await?;

@@ -2,6 +2,7 @@
 //! for the whole gateway, for each app and for each address.
 
 pub mod emulation;
+pub mod eviction;
 pub mod users;
 
 use std::collections::{BTreeMap, HashMap};

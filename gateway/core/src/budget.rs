@@ -4,6 +4,9 @@
 
 use crate::work::OUTBOX_SHARE;
 
+/// A larger answer needs room in the [memory of the gateway](crate::memory) before it is built.
+const LARGE_BYTES: usize = 1_024 * 1_024;
+
 /// The waiting bytes of all connections of a worker, and their limit.
 #[derive(Debug)]
 pub struct Budget {
@@ -11,6 +14,8 @@ pub struct Budget {
     waiting: usize,
     /// The bytes of answers since the last flush, which are not counted as waiting yet.
     unflushed: usize,
+    /// The free memory of the gateway at the last flush.
+    free: usize,
 }
 
 impl Budget {
@@ -20,6 +25,7 @@ impl Budget {
             max,
             waiting: 0,
             unflushed: 0,
+            free: usize::MAX,
         }
     }
 
@@ -51,6 +57,16 @@ impl Budget {
     /// Whether this many bytes more may wait. A single answer may, because its socket takes a part.
     pub fn fits(&self, bytes: usize) -> bool {
         self.waiting == 0 || self.waiting + bytes <= self.max
+    }
+
+    /// Sets the free memory of the gateway.
+    pub fn set_free(&mut self, bytes: usize) {
+        self.free = bytes;
+    }
+
+    /// Whether the gateway has the memory to build an answer of this size.
+    pub fn may_build(&self, bytes: usize) -> bool {
+        bytes <= LARGE_BYTES.max(self.free)
     }
 
     /// Whether connections must be closed.

@@ -9,7 +9,7 @@
 
 use crate::broadcast::PLACE_BYTES;
 use crate::fanout::WAITING_MAX;
-pub(crate) use relief::Growth;
+pub(crate) use relief::{Growth, least_victim};
 pub use relief::{Holder, Pressure, choose_largest};
 
 mod relief;

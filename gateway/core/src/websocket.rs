@@ -19,7 +19,7 @@ mod negotiation;
 
 use std::io::{self, Read, Write};
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use tungstenite::Error;
 use tungstenite::protocol::frame::coding::{CloseCode, Data, OpCode};
 use tungstenite::protocol::frame::{CloseFrame, FrameHeader};
@@ -35,6 +35,8 @@ pub use negotiation::Negotiation;
 pub const MESSAGE_BYTES_MAX: usize = 64 * 1_024;
 /// Maximum size of the reason in a close frame (RFC 6455, 5.5).
 const REASON_BYTES_MAX: usize = 123;
+/// Maximum size of a frame's header, without a mask.
+const HEADER_BYTES_MAX: usize = 10;
 
 /// Encodes a text frame. Servers do not mask frames, so all clients can receive the same bytes.
 pub fn text_frame(text: &str) -> Bytes {
@@ -46,12 +48,32 @@ pub fn binary_frame(payload: &[u8]) -> Bytes {
     data_frame(Data::Binary, payload)
 }
 
-fn data_frame(kind: Data, payload: &[u8]) -> Bytes {
-    let header = FrameHeader {
+/// Encodes a text frame in one buffer. `write` appends UTF-8 of about this many bytes.
+pub fn text_frame_by(bytes: usize, write: impl FnOnce(&mut Vec<u8>)) -> Bytes {
+    let mut frame = Vec::with_capacity(HEADER_BYTES_MAX + bytes);
+    frame.resize(HEADER_BYTES_MAX, 0);
+    write(&mut frame);
+    let (header, length) = (header(Data::Text), (frame.len() - HEADER_BYTES_MAX) as u64);
+    let start = HEADER_BYTES_MAX - header.len(length);
+    header
+        .format(length, &mut &mut frame[start..])
+        .expect("the header has room");
+    // An outbox counts only the length.
+    frame.shrink_to_fit();
+    let mut frame = Bytes::from(frame);
+    frame.advance(start);
+    frame
+}
+
+fn header(kind: Data) -> FrameHeader {
+    FrameHeader {
         opcode: OpCode::Data(kind),
         ..FrameHeader::default()
-    };
-    let length = payload.len() as u64;
+    }
+}
+
+fn data_frame(kind: Data, payload: &[u8]) -> Bytes {
+    let (header, length) = (header(kind), payload.len() as u64);
     let mut bytes = Vec::with_capacity(header.len(length) + payload.len());
     header
         .format(length, &mut bytes)

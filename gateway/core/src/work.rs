@@ -11,12 +11,14 @@
 //! its turn at a proxy, for [`WAIT_MAX`], and is then refused.
 
 mod ledger;
+mod lookups;
 
 use std::time::Duration;
 
 use proto::id::AppId;
 
 pub use ledger::{Entry, Ledger};
+pub use lookups::{Ended, Lookups, TaskId};
 
 /// Most unanswered requests of one connection.
 pub const REQUESTS_MAX: u16 = 256;
@@ -42,6 +44,12 @@ pub struct Work {
 }
 
 impl Work {
+    /// A read that keeps nothing of the client.
+    pub const READ: Self = Self {
+        kind: Kind::Read,
+        bytes: 0,
+    };
+
     /// Its memory: a task, what waits for an owner, and the bytes of the client.
     pub fn memory(self) -> usize {
         3 * 1_024 + self.bytes

@@ -1,5 +1,5 @@
 //! Shell: the socket of an HTTP connection. It counts reads and blocked output for the connection's
-//! [`Load`], and reads nothing from clients while the [budget](crate::budget) is exceeded.
+//! [`Load`], and reads only the heads of clients' requests while the [budget](crate::budget) is exceeded.
 
 use std::io;
 use std::pin::Pin;
@@ -53,7 +53,9 @@ impl<S: AsyncRead + Unpin> AsyncRead for CountingStream<S> {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.load.budget().is_exceeded() && !self.load.serves_backend() {
+        // The idle size of a connection includes a head.
+        let more = if self.load.is_idle() { 0 } else { usize::MAX };
+        if !self.load.budget().pressure().admits_input(more) && !self.load.serves_backend() {
             let load = Arc::clone(&self.load);
             let room = || {
                 async move {
@@ -106,5 +108,26 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for CountingStream<S> {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::AsyncReadExt;
+
+    use super::*;
+    use crate::budget::Budget;
+
+    #[tokio::test]
+    async fn a_connection_that_waits_for_memory_is_not_idle() {
+        let budget = Budget::of(1_000);
+        let load = Load::new(Arc::default(), budget.clone());
+        let mut stream = CountingStream::new(&b"request"[..], &load);
+        let others = budget.part(2_000);
+        assert!(stream.read_u8().now_or_never().is_none());
+        assert_eq!(load.waits_for_client_since(), None);
+        drop(others);
+        assert_eq!(stream.read_u8().await.unwrap(), b'r');
+        assert!(load.waits_for_client_since().is_some());
     }
 }

@@ -8,12 +8,9 @@ use std::time::{Duration, Instant};
 use proto::time::Timestamp;
 use tokio::task::{AbortHandle, Id};
 
+use crate::core::admission::eviction::{self, Eviction, Occupant};
 use crate::core::memory::Holder;
 use crate::load::Load;
-
-/// A connection is not closed before it has been idle for this long. When many clients
-/// connect at once, the server reads their requests late.
-const IDLE_AT_LEAST: Duration = Duration::from_secs(1);
 
 /// The connections of the HTTP server. Clones share them.
 #[derive(Clone, Default)]
@@ -51,35 +48,30 @@ impl HttpConnections {
         }
     }
 
-    /// The server has its `most` connections, and new ones wait in the kernel's queue. Closes some of
-    /// those that have waited longest for their clients. Returns how many.
-    ///
-    /// Clients could also keep their places by sending request after request. So if too few wait, the
-    /// oldest of these end after their present requests.
+    /// The server has its `most` connections: [evicts](eviction) some. Returns how many are closed.
     pub(super) fn make_room(&self, now: Instant, most: usize) -> u64 {
         let mut all = self.all();
-        let idle = all.iter().filter_map(|(id, idler)| {
-            let since = idler.load.waits_for_client_since()?;
-            (now.duration_since(since) >= IDLE_AT_LEAST).then_some((since, *id))
+        let occupants = all.iter().map(|(id, entry)| Occupant {
+            key: *id,
+            since: entry.since,
+            idle_for: (entry.load.waits_for_client_since()).map_or(Duration::ZERO, |it| now - it),
+            is_reused: !entry.is_ending && entry.load.is_reused_by_client(),
         });
-        let mut idle: Vec<(Instant, Id)> = idle.collect();
-        idle.sort_unstable_by_key(|(since, _)| *since);
-        let wanted = (most / 16).max(1);
-        idle.truncate(wanted);
-        let busy = all.values_mut();
-        let mut busy =
-            Vec::from_iter(busy.filter(|it| !it.is_ending && it.load.is_reused_by_client()));
-        busy.sort_unstable_by_key(|entry| entry.since);
-        for entry in busy.into_iter().take(wanted - idle.len()) {
-            entry.is_ending = true;
-            entry.load.ask_to_end();
-        }
-        for (_, id) in &idle {
-            if let Some(idler) = all.remove(id) {
-                idler.task.abort();
+        let before = all.len();
+        for (id, how) in eviction::choose(occupants, most) {
+            match (how, all.get_mut(&id)) {
+                (Eviction::Close, Some(entry)) => {
+                    entry.task.abort();
+                    all.remove(&id);
+                }
+                (Eviction::EndKeepAlive, Some(entry)) => {
+                    entry.is_ending = true;
+                    entry.load.ask_to_end();
+                }
+                (_, None) => {}
             }
         }
-        idle.len() as u64
+        (before - all.len()) as u64
     }
 
     pub(crate) fn count(&self) -> usize {

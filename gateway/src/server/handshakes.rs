@@ -62,10 +62,15 @@ impl Handshakes {
         let waiting = load.work();
         let mut turn = Arc::clone(&self.turns).acquire_owned().await.ok();
         drop(waiting);
-        let _held = load.charge(HELD_BYTES_MAX);
-        let tls = self.tls.clone();
+        let (tls, load) = (self.tls.clone(), Arc::clone(load));
+        // An ordinary handshake must stay small, or it would be closed with the largest connections.
+        let (mut received, mut held) = (0, None);
+        let count = move |socket: &TcpStream| {
+            received += rustix::io::ioctl_fionread(socket).unwrap_or_default() as usize;
+            held.replace(load.charge(received.next_power_of_two().min(HELD_BYTES_MAX)));
+        };
         let handshake = async move {
-            let mut accepting = pin!(tls.accept(stream));
+            let mut accepting = pin!(tls.accept(stream, count));
             let accepted = poll_fn(|cx| {
                 let _turn = turn.take();
                 accepting.as_mut().poll(cx)

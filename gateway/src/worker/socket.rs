@@ -1,5 +1,6 @@
 //! The socket of one client, and the options of client sockets.
 
+use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::net::IpAddr;
 use std::os::fd::AsFd;
@@ -27,6 +28,9 @@ const RECEIVE_BUFFER_BYTES: usize = 64 * 1_024;
 pub(super) struct Socket {
     pub(super) stream: Arc<TcpStream>,
     pub(super) tls: Option<Encryption>,
+    /// What the client has sent before the response, and has not been read yet.
+    #[expect(clippy::box_collection, reason = "few sockets have it")]
+    pub(super) early: Option<Box<VecDeque<u8>>>,
     /// Waits for input.
     pub(super) reader: Option<AbortHandle>,
     /// Waits for room, while the socket is full.
@@ -45,22 +49,28 @@ impl Socket {
             .or_else(|| Some(self.stream.peer_addr().ok()?.ip()))
     }
 
-    /// The memory of its TLS, or of the tasks that carry it as a stream.
+    /// The memory of its early input, and of its TLS or of the tasks that carry it as a stream.
     pub(super) fn bytes(&self) -> usize {
         /// An idle stream of HTTP/2, without its connection.
         const STREAM_BYTES: usize = 6 * 1_024;
         let of_tls = self.tls.as_ref().map_or(0, Encryption::bytes);
-        of_tls + self.pending.as_ref().map_or(0, |_| STREAM_BYTES)
+        let of_early = self.early.as_ref().map_or(0, |early| early.capacity());
+        of_tls + of_early + self.pending.as_ref().map_or(0, |_| STREAM_BYTES)
     }
 
     /// Whether input has left the kernel, and has not been read yet.
     pub(super) fn holds_input(&self) -> bool {
-        self.tls.as_ref().is_some_and(Encryption::holds_input)
+        self.early.is_some() || self.tls.as_ref().is_some_and(Encryption::holds_input)
     }
 }
 
 impl io::Read for Socket {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if let Some(early) = &mut self.early {
+            let read = early.read(buffer);
+            self.early.take_if(|early| early.is_empty());
+            return read;
+        }
         match &mut self.tls {
             None => self.stream.try_read(buffer),
             Some(tls) => tls.read(&self.stream, buffer),

@@ -22,7 +22,6 @@ use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
 use tokio::task::AbortHandle;
 
-use super::lookups::{Lookups, TaskId};
 use super::recording::{AppTraffic, log_slow, record, update_waiting_bytes};
 use super::socket::Socket;
 use super::{Environment, RETRY};
@@ -30,8 +29,9 @@ use crate::budget::{self, Budget};
 use crate::config::Config;
 use crate::core::broadcast::Broadcast;
 use crate::core::hub::{ChannelIndex, ConnectionIndex};
+use crate::core::limits::Limiter;
 use crate::core::shortcut::Shortcut;
-use crate::core::work;
+use crate::core::work::{self, Ended, Lookups, TaskId};
 use crate::core::worker::{self, Effect, Input, Lookup, Rewinder};
 use crate::core::workers::{WORKERS_MAX, WorkerId};
 use crate::history::Histories;
@@ -75,7 +75,7 @@ struct State {
     sweeps: HashMap<ChannelIndex, Instant>,
     reported_bytes: usize,
     memory: budget::Part,
-    lookups: Lookups,
+    lookups: Lookups<AbortHandle>,
     traffic: AppTraffic,
     /// When a slow client was last logged.
     slow_logged_at: Option<Instant>,
@@ -173,10 +173,17 @@ impl Worker {
                 Effect::Observed(event) => self.metrics.recorder.observe(event),
                 Effect::Lookup(lookup) => {
                     let Lookup { index, work, .. } = lookup;
-                    let goes_on = (work.kind != work::Kind::Read).then(|| work.memory());
-                    (state.lookups).start(index, goes_on, |id| self.look_up(id, lookup));
+                    (state.lookups).start(index, work, |id| self.look_up(id, lookup));
                 }
-                Effect::Abandon(client) => state.lookups.abandon(client),
+                Effect::Abandon(client) => {
+                    let Ended { reads, calls } = state.lookups.abandon(client);
+                    let cancelled = calls.iter().filter(|it| !it.is_finished()).count();
+                    if cancelled > 0 {
+                        self.metrics.count_limited(Limiter::Work, cancelled as u64);
+                    }
+                    reads.iter().chain(&calls).for_each(AbortHandle::abort);
+                }
+                Effect::TooLarge(bytes) => self.budget.report_closing(bytes),
                 Effect::Pause(client) => {
                     self.replace_reader(&mut state.core, client, sockets::watch_end)
                 }
@@ -185,7 +192,7 @@ impl Worker {
                 }
                 Effect::Rewind(rewinder) => {
                     let client = rewinder.index;
-                    (state.lookups).start(client, None, |id| self.rewind(id, rewinder));
+                    (state.lookups).start(client, work::Work::READ, |id| self.rewind(id, rewinder));
                 }
                 Effect::TooSlow(client, channels) => {
                     if state
@@ -406,9 +413,7 @@ impl Worker {
              }| {
                 core.flush(effects);
                 memory.set(core.memory());
-                if let Some(least) = core.limit_growth(self.budget.pressure(), effects) {
-                    self.budget.report_closing(least);
-                }
+                core.limit_growth(self.budget.pressure(), effects);
             },
         );
     }

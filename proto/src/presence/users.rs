@@ -70,7 +70,7 @@ impl Users {
         }
         // Many small chunks would make a copy of the list large.
         if self.chunks.len() > 1 + self.len / (CHUNK_MAX / 8) {
-            *self = self.iter().collect();
+            *self = self.iter().cloned().collect();
         }
         true
     }
@@ -96,8 +96,8 @@ impl Users {
     }
 
     /// The users, in order of their ids.
-    pub fn iter(&self) -> impl Iterator<Item = User> {
-        self.chunks.iter().flat_map(|users| users.iter().cloned())
+    pub fn iter(&self) -> impl Iterator<Item = &User> {
+        self.chunks.iter().flat_map(|users| users.iter())
     }
 
     /// The chunk of an id, and the place that it has there, or would have.
@@ -172,7 +172,7 @@ mod tests {
             let expected = Vec::from_iter(set.into_iter().map(user));
             let bytes = expected.iter().map(User::bytes).sum::<usize>();
             prop_assert_eq!((users.len(), users.bytes()), (expected.len(), bytes));
-            prop_assert_eq!(Vec::from_iter(users.iter()), expected);
+            prop_assert_eq!(Vec::from_iter(users.iter().cloned()), expected);
         }
     }
 }

@@ -290,15 +290,19 @@ pub(super) fn upgrade(target: &str, headers: &str) -> String {
     )
 }
 
-/// A client's text frame. Its mask is zero.
+/// A client's text frame.
 pub(super) fn frame(command: &Value) -> Vec<u8> {
-    let text = command.to_string();
-    let [high, low] = (text.len() as u16).to_be_bytes();
-    let length: &[u8] = match text.len() {
+    frame_of(0x81, command.to_string().as_bytes())
+}
+
+/// A client's frame with this first byte. Its mask is zero.
+pub(super) fn frame_of(first: u8, payload: &[u8]) -> Vec<u8> {
+    let [high, low] = (payload.len() as u16).to_be_bytes();
+    let length: &[u8] = match payload.len() {
         ..126 => &[0x80 | low],
         _ => &[0xfe, high, low],
     };
-    [&[0x81], length, &[0; 4], text.as_bytes()].concat()
+    [&[first], length, &[0; 4], payload].concat()
 }
 
 /// A token that may read all channels, with further claims.

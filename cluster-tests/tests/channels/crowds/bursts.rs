@@ -16,7 +16,6 @@ use futures_util::{SinkExt, StreamExt};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rustls::version::TLS13;
 use serde_json::json;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::process::Command;
@@ -33,6 +32,7 @@ use crate::protocols::mastodon::{Instance, STATUS, follow, passes};
 const ATTEMPTS: usize = 5;
 /// The round in which a further ordinary client connects.
 const NEWCOMER: usize = 3;
+const HTTP1: &str = "http/1.1";
 
 trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
@@ -89,7 +89,7 @@ impl Site {
 /// The command for the gateway of a crowd.
 fn limited(cluster: &Cluster, limit_mib: usize) -> Command {
     let limit = format!("--memory-limit={limit_mib}MiB");
-    let mut command = cluster.gateway_command("g2", &[&limit, "--workers=2"]);
+    let mut command = cluster.gateway_command("g2", &[&limit, "--workers=2", "--compression"]);
     // It would send newcomers to the other gateway.
     command.env("DUNLIN_REBALANCE", "none");
     command
@@ -130,10 +130,10 @@ impl Target {
         })
     }
 
-    async fn connect(&self) -> Result<Box<dyn Socket>> {
+    async fn connect(&self, protocol: &str) -> Result<Box<dyn Socket>> {
         let socket = client::connect(&self.address).await?;
         Ok(match &self.certificate {
-            Some(certificate) => Box::new(certificate.encrypt(socket, &TLS13).await?),
+            Some(certificate) => Box::new(certificate.negotiate(socket, protocol).await?),
             None => Box::new(socket),
         })
     }
@@ -152,7 +152,7 @@ impl Target {
     async fn listen(&self) -> Result<WebSocketStream<Box<dyn Socket>>> {
         let opening = async {
             let url = format!("ws://localhost/app/{KEY}?protocol=7");
-            anyhow::Ok(tokio_tungstenite::client_async(url, self.connect().await?).await?)
+            anyhow::Ok(tokio_tungstenite::client_async(url, self.connect(HTTP1).await?).await?)
         };
         let (mut socket, _) = timeout(PATIENCE, opening).await??;
         expect(&mut socket, "connection_established").await?;
@@ -164,8 +164,13 @@ impl Target {
 
     /// Runs one client of the crowd.
     async fn play(self: Arc<Self>, bytes: Vec<u8>, reads: bool) {
+        let protocol = if bytes.starts_with(b"PRI") {
+            "h2"
+        } else {
+            HTTP1
+        };
         for _ in 0..ATTEMPTS {
-            let Ok(socket) = self.connect().await else {
+            let Ok(socket) = self.connect(protocol).await else {
                 continue;
             };
             let (mut input, mut output) = tokio::io::split(socket);

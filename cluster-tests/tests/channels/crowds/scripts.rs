@@ -1,9 +1,13 @@
 //! What a client of a burst sends without waiting for an answer. All of it is within the limits.
 
+use std::io::Write;
+
 use cluster_tests::client::KEY;
+use flate2::Compression;
+use flate2::write::DeflateEncoder;
 use serde_json::{Map, Value, json};
 
-use super::behaviours::{bearer, frame, rewind, token, upgrade};
+use super::behaviours::{bearer, frame, frame_of, rewind, token, upgrade};
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Script {
@@ -18,10 +22,12 @@ pub(super) enum Script {
     Histories,
     PipelinedHistories,
     UnfinishedBody,
+    CompressedChannels,
+    StreamsOverHttp2,
 }
 
 impl Script {
-    pub(super) const ALL: [Self; 11] = [
+    pub(super) const ALL: [Self; 13] = [
         Self::NewChannels,
         Self::ChangingChannels,
         Self::Rewinds,
@@ -33,6 +39,8 @@ impl Script {
         Self::Histories,
         Self::PipelinedHistories,
         Self::UnfinishedBody,
+        Self::CompressedChannels,
+        Self::StreamsOverHttp2,
     ];
 
     /// The bytes of the client with this number.
@@ -92,8 +100,51 @@ impl Script {
                 ""
             )
             .into_bytes(),
+            Self::CompressedChannels => {
+                let subs = Map::from_iter(new(120).map(|it| (it, json!({}))));
+                let offer = "sec-websocket-extensions: permessage-deflate\r\n";
+                let head = upgrade(&format!("/app/{KEY}/connection/websocket"), offer);
+                let connect = json!({ "id": 1, "connect": { "subs": subs } });
+                [head.into_bytes(), compressed_frame(&connect)].concat()
+            }
+            Self::StreamsOverHttp2 => {
+                let target = |(it, _): &(String, String)| format!("/app/{KEY}/sse?rewind=100&channel={it}");
+                over_http2(old().take(4).map(target))
+            }
         }
     }
+}
+
+/// A client's text frame with permessage-deflate.
+fn compressed_frame(command: &Value) -> Vec<u8> {
+    let mut encoder = DeflateEncoder::new(Vec::new(), Compression::fast());
+    let written = write!(encoder, "{command}").and_then(|()| encoder.flush());
+    written.expect("a Vec takes everything");
+    // The extension leaves out the last four bytes of a flush.
+    let deflated = encoder.get_ref();
+    frame_of(0xc1, &deflated[..deflated.len() - 4])
+}
+
+/// The preface of HTTP/2, and requests for these targets. The client never opens its windows further.
+fn over_http2(targets: impl Iterator<Item = String>) -> Vec<u8> {
+    let frame = |kind_and_flags: [u8; 2], stream: u32, payload: &[u8]| {
+        let length = (payload.len() as u32).to_be_bytes();
+        [
+            &length[1..],
+            &kind_and_flags,
+            &stream.to_be_bytes(),
+            payload,
+        ]
+        .concat()
+    };
+    let mut bytes = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
+    bytes.extend(frame([4, 0], 0, &[]));
+    for (stream, target) in (1..).step_by(2).zip(targets) {
+        // In HPACK: GET, http, the authority "a", and a path of less than 127 bytes.
+        let head = [0x82, 0x86, 1, 1, b'a', 4, target.len() as u8];
+        bytes.extend(frame([1, 5], stream, &[&head, target.as_bytes()].concat()));
+    }
+    bytes
 }
 
 /// The bytes of a Mastodon account that follows many hashtags.

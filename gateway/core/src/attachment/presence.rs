@@ -36,6 +36,8 @@ pub(crate) struct Presence {
     /// In place of the roster, if members are only counted. After a change of that rule, the members
     /// of both kinds are here until the earlier ones have connected again.
     crowd: Option<Crowd>,
+    /// Clients that the owner has not confirmed yet. They are apart, because each publication visits the entrants.
+    applicants: BTreeMap<ConnectionId, Entrant>,
     /// Clients that wait for their welcome.
     entrants: BTreeMap<ConnectionId, Entrant>,
     /// Whether any entrant may have a cursor. Saves a search while tens of thousands wait.
@@ -97,6 +99,7 @@ impl Presence {
         if let Some(crowd) = &mut self.crowd {
             crowd.exit(connection);
         }
+        self.applicants.remove(&connection);
         self.entrants.remove(&connection);
     }
 
@@ -108,6 +111,8 @@ impl Presence {
         stream: &Stream,
         steps: &mut Vec<Step>,
     ) {
+        self.entrants
+            .extend(self.applicants.remove_entry(&connection));
         if let Some(entrant) = self.entrants.get_mut(&connection) {
             entrant.confirmed_at = Some(at);
             self.welcome(stream, steps);
@@ -187,7 +192,7 @@ impl Presence {
             });
             false
         });
-        self.has_cursors &= !self.entrants.is_empty();
+        self.has_cursors &= !self.entrants.is_empty() || !self.applicants.is_empty();
     }
 
     /// Whether an entrant may be resuming.
@@ -255,11 +260,19 @@ impl Presence {
             confirmed_at: None,
             returning: cursor.map(Returning::from),
         };
-        self.entrants.insert(connection, entrant);
+        let (own, other) = match entrant.user.is_some() && !entrant.is_counted {
+            true => (&mut self.applicants, &mut self.entrants),
+            false => (&mut self.entrants, &mut self.applicants),
+        };
+        other.remove(&connection);
+        own.insert(connection, entrant);
     }
 
     fn returning(&mut self) -> impl Iterator<Item = &mut Returning> {
-        let entrants = self.entrants.values_mut();
+        let entrants = self
+            .entrants
+            .values_mut()
+            .chain(self.applicants.values_mut());
         entrants.filter_map(|entrant| entrant.returning.as_mut())
     }
 }

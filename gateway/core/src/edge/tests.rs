@@ -451,6 +451,6 @@ fn channels_count_while_they_are_followed_and_linger_only_within_their_share() {
     let followed = bench.edge.channels.followed_bytes();
     assert_eq!((followed, bench.edge.channels()), (0, 1));
     // The timer of the lingering channel, and the table of joins.
-    assert!(bench.edge.memory() < shares.lingering_bytes);
+    assert!(bench.edge.memory() < crate::memory::EDGE_CHANNEL_BYTES);
     bench.edge.check_invariants();
 }

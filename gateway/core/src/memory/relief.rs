@@ -8,6 +8,9 @@ use proto::time::Timestamp;
 /// For so long, small connections wait for bytes that go by themselves. Large inputs wait meanwhile.
 const PATIENCE: Duration = Duration::from_secs(5);
 
+/// So much input is read although the budget is exceeded.
+const LITTLE_BYTES: usize = 512;
+
 /// A connection that could be closed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Holder<K> {
@@ -57,6 +60,17 @@ impl Pressure {
         self.bytes.saturating_sub(self.bytes_max) > self.bytes_max / 16
     }
 
+    /// The bytes that the budget still has.
+    pub fn free(self) -> usize {
+        self.bytes_max.saturating_sub(self.bytes)
+    }
+
+    /// Whether a connection with this much input is read. A ping or a newcomer's subscription must not
+    /// queue behind a crowd with large inputs.
+    pub fn admits_input(self, bytes: usize) -> bool {
+        self.bytes <= self.bytes_max || bytes <= LITTLE_BYTES && !self.is_urgent()
+    }
+
     /// The bytes that have to go, so that an eighth of the budget is free.
     pub fn beyond_mark(self) -> usize {
         let mark = self.bytes_max - self.bytes_max / 8;
@@ -80,12 +94,17 @@ impl Pressure {
         lasted: Duration,
     ) -> Vec<Holder<K>> {
         let least = match lasted < PATIENCE {
-            true => self.bytes.min(self.bytes_max) / connections.max(1) / 2,
+            true => least_victim(self.bytes.min(self.bytes_max), connections),
             false => 0,
         };
         let large = holders.filter(|holder| holder.bytes >= least);
         choose_largest(large.collect(), self.beyond_mark())
     }
+}
+
+/// The size below which a connection is small, if this many have these bytes together.
+pub(crate) fn least_victim(bytes: usize, connections: usize) -> usize {
+    bytes / connections.max(1) / 2
 }
 
 /// The connections that have to go, so that this many bytes become free. Sizes are rounded down to a
@@ -130,6 +149,19 @@ mod tests {
     #[test]
     fn small_connections_are_closed_if_they_fill_the_budget_themselves() {
         assert_eq!(closed(&[10; 81], 0, Duration::ZERO), [10; 11]);
+    }
+
+    #[test]
+    fn beyond_the_budget_only_little_input_is_read_and_far_beyond_it_none() {
+        let admitted = [640, 641, 681].map(|bytes| {
+            let pressure = Pressure {
+                bytes,
+                bytes_max: 640,
+                excess_max: 0,
+            };
+            [512, 513].map(|input| pressure.admits_input(input))
+        });
+        assert_eq!(admitted, [[true, true], [true, false], [false, false]]);
     }
 
     #[test]

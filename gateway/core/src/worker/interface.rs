@@ -72,6 +72,13 @@ pub enum NewClient {
     Refused(Farewell),
 }
 
+impl NewClient {
+    /// Whether it subscribes without further input, as a stream does.
+    pub fn brings_subscriptions(&self) -> bool {
+        matches!(self, Self::Admitted(_, session) if session.profile().transport == Transport::Stream)
+    }
+}
+
 /// What a worker receives from the edge and from shells. The order matters within one channel.
 #[derive(Debug, Clone)]
 pub enum Input {
@@ -120,6 +127,8 @@ pub enum Effect {
     Report(Opaque),
     /// Log that this client was disconnected for reading too slowly, with some of its channels.
     TooSlow(ConnectionIndex, Vec<ChannelKey>),
+    /// Tell operators that a client with this many bytes was disconnected for lack of memory.
+    TooLarge(usize),
     /// Pass this to the record and the traces. It has no time yet, and is not
     /// [dated](proto::console::Event::date).
     Observed(Box<proto::console::Event>),

@@ -7,7 +7,7 @@ use proto::id::ConnectionId;
 use proto::time::Timestamp;
 
 use super::{Effect, Worker};
-use crate::memory::{Holder, Pressure, choose_largest};
+use crate::memory::{Holder, Pressure, choose_largest, least_victim};
 use crate::workers::ConnectionIndex;
 
 impl<S: io::Write> Worker<S> {
@@ -31,17 +31,20 @@ impl<S: io::Write> Worker<S> {
         choose_largest(self.clients.holders(further), excess)
     }
 
-    /// Disconnects its largest clients if the worker must not grow. Returns the
-    /// size of the last one.
-    pub fn limit_growth(&mut self, pressure: Pressure, effects: &mut Vec<Effect>) -> Option<usize> {
-        let excess = self.growth.excess(self.memory(), pressure)?;
-        let chosen = self.largest(excess);
-        for holder in &chosen {
-            self.close_for_memory(self.clients.now, *holder, effects);
+    /// Disconnects its largest clients if the worker must not grow.
+    pub fn limit_growth(&mut self, pressure: Pressure, effects: &mut Vec<Effect>) {
+        self.clients.budget.set_free(pressure.free());
+        let Some(excess) = self.growth.excess(self.memory(), pressure) else {
+            return;
+        };
+        let least = least_victim(self.memory(), self.clients.iter_open().count());
+        for holder in self.largest(excess) {
+            if holder.bytes >= least {
+                self.close_for_memory(self.clients.now, holder, effects);
+            }
         }
         self.flush(effects);
         self.growth.floor = self.memory();
-        chosen.last().map(|holder| holder.bytes)
     }
 
     /// The budget is exceeded: stops waiting for clients to read the reason for their end.

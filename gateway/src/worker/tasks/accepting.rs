@@ -15,18 +15,25 @@ use crate::worker::Takeover;
 use crate::worker::socket::Socket;
 
 impl Worker {
-    /// A new connection can bring many subscriptions, so it waits while the budget is exceeded.
+    /// A stream brings its subscriptions, so it waits in `held` while the budget is exceeded. A WebSocket
+    /// needs less memory here than it had at the server.
     pub(in crate::worker) async fn next_takeover(
         &self,
         takeovers: &mut mpsc::Receiver<Takeover>,
+        held: &mut Option<Takeover>,
     ) -> Option<Takeover> {
-        self.budget.room().await;
-        takeovers.recv().await
+        if held.is_none() {
+            *held = takeovers.recv().await;
+        }
+        if held.as_ref()?.client.opening.brings_subscriptions() {
+            self.budget.room().await;
+        }
+        held.take()
     }
 
     /// Takes a connection over and begins to read it.
     pub(in crate::worker) fn accept(self: &Arc<Self>, takeover: Takeover) {
-        let (client, stream, leftover) = match self.open(takeover) {
+        let (client, stream) = match self.open(takeover) {
             Ok(opened) => opened,
             Err(error) => {
                 return tracing::warn!(%error, "could not take a connection over");
@@ -35,9 +42,6 @@ impl Worker {
         let reader = self.runtime.spawn(read(Arc::clone(self), client, stream));
         if let Some(socket) = self.state().core.socket(client) {
             socket.reader = Some(reader.abort_handle());
-        }
-        if !leftover.is_empty() {
-            self.guarded(client, || self.receive(client, &leftover));
         }
         self.flush();
     }
@@ -48,10 +52,7 @@ impl Worker {
             .is_some_and(|socket| socket.holds_input())
     }
 
-    fn open(
-        self: &Arc<Self>,
-        takeover: Takeover,
-    ) -> io::Result<(ConnectionIndex, Arc<TcpStream>, bytes::Bytes)> {
+    fn open(self: &Arc<Self>, takeover: Takeover) -> io::Result<(ConnectionIndex, Arc<TcpStream>)> {
         let Takeover {
             stream,
             tls,
@@ -66,6 +67,8 @@ impl Worker {
             socket: Socket {
                 stream: Arc::clone(&stream),
                 tls,
+                // A copy, because a part of the server's buffer would keep all of it.
+                early: (!leftover.is_empty()).then(|| Box::new(leftover.to_vec().into())),
                 reader: None,
                 writer: None,
                 permit: client.permit,
@@ -89,6 +92,6 @@ impl Worker {
             .connections
             .handshake_duration
             .observe(handshake);
-        Ok((client, stream, leftover))
+        Ok((client, stream))
     }
 }

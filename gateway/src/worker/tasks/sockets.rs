@@ -12,10 +12,7 @@ use super::{Worker, count_socket, lock};
 use crate::core::hub::ConnectionIndex;
 use crate::worker::TICK;
 
-/// So much input is read although the budget is exceeded.
-const LITTLE_BYTES: u64 = 512;
-
-/// Reads a socket. At the beginning TLS may hold input, for which the socket does not become readable.
+/// Reads a socket. At the beginning it may hold input, for which it does not become readable.
 pub(super) async fn read(worker: Arc<Worker>, client: ConnectionIndex, stream: Arc<TcpStream>) {
     let mut holds_input = true;
     loop {
@@ -23,10 +20,11 @@ pub(super) async fn read(worker: Arc<Worker>, client: ConnectionIndex, stream: A
         if !holds_input && stream.readable().await.is_err() {
             return;
         }
-        // A ping or a newcomer's subscription must not queue behind a crowd with large inputs.
         let budget = &worker.budget;
         if budget.is_exceeded()
-            && (holds_input || budget.pressure().is_urgent() || !has_little_input(&stream))
+            && !budget
+                .pressure()
+                .admits_input(input_bytes(&stream, holds_input))
         {
             budget.room().await;
         }
@@ -38,8 +36,12 @@ pub(super) async fn read(worker: Arc<Worker>, client: ConnectionIndex, stream: A
     }
 }
 
-fn has_little_input(stream: &TcpStream) -> bool {
-    rustix::io::ioctl_fionread(stream).is_ok_and(|bytes| bytes <= LITTLE_BYTES)
+/// The bytes that wait to be read. Those that have left the kernel count as many.
+fn input_bytes(stream: &TcpStream, holds_input: bool) -> usize {
+    let bytes = rustix::io::ioctl_fionread(stream)
+        .ok()
+        .filter(|_| !holds_input);
+    bytes.map_or(usize::MAX, |bytes| bytes as usize)
 }
 
 /// Notices the end of a socket that is not read.

@@ -518,7 +518,7 @@ mod tests {
             }
             let (page, more) = roster.page(None, PayloadLimit::default());
             prop_assert!(!more);
-            prop_assert_eq!(page, users.iter().collect::<Vec<_>>());
+            prop_assert_eq!(page, users.iter().cloned().collect::<Vec<_>>());
             let piece = roster.piece();
             let copy = piece.as_ref().map(|piece| Roster::of_piece(piece, false)).unwrap_or_default();
             prop_assert_eq!(copy.page(None, PayloadLimit::default()), roster.page(None, PayloadLimit::default()));

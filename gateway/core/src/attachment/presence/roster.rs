@@ -129,8 +129,8 @@ impl Roster {
         };
         let came = users.iter().filter(|user| !before.contains(&user.id));
         let went = before.iter().filter(|user| !users.contains(&user.id));
-        let came: Vec<User> = came.collect();
-        let went: Vec<Arc<str>> = went.map(|user| user.id).collect();
+        let came: Vec<User> = came.cloned().collect();
+        let went: Vec<Arc<str>> = went.map(|user| Arc::clone(&user.id)).collect();
         let is_different = !came.is_empty() || !went.is_empty();
         if is_different && !workers.is_empty() {
             steps.push(Step::Members {

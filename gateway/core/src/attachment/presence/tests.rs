@@ -108,8 +108,8 @@ impl Owner {
     }
 
     fn page(&self, after: Option<&str>, most: usize, complete: bool) -> RosterPage {
-        let behind = |user: &User| after.is_none_or(|after| &*user.id > after);
-        let mut users: Vec<User> = self.users.iter().filter(behind).collect();
+        let behind = |user: &&User| after.is_none_or(|after| &*user.id > after);
+        let mut users: Vec<User> = self.users.iter().filter(behind).cloned().collect();
         let more = users.len() > most;
         users.truncate(most);
         RosterPage {
@@ -318,7 +318,7 @@ fn a_member_is_welcome_when_it_is_in_the_roster_and_not_before() {
     here.look();
     assert!(here.told.is_none(), "its entry has not come yet");
     here.deliver(&owner);
-    let told: Vec<User> = here.told.iter().flat_map(Users::iter).collect();
+    let told: Vec<User> = here.told.iter().flat_map(Users::iter).cloned().collect();
     assert_eq!(told, [user("a"), user("me")]);
 }
 

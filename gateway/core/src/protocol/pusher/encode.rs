@@ -1,8 +1,9 @@
 //! Text frames to clients.
 
-use std::borrow::Cow;
 use std::sync::Arc;
+use std::{fmt, io};
 
+use bytes::Bytes;
 use proto::channel::ChannelName;
 use proto::position::Position;
 use proto::presence::{Change, User, Users};
@@ -14,6 +15,7 @@ use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
 
 use super::message::ServerMessage;
+use crate::websocket::text_frame_by;
 
 #[derive(Serialize)]
 struct Envelope<'a, D: Serialize> {
@@ -25,6 +27,25 @@ struct Envelope<'a, D: Serialize> {
     user_id: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     position: Option<Place>,
+}
+
+impl<'a, D: Serialize> Envelope<'a, D> {
+    fn of(event: &'a str, channel: Option<&'a str>, data: D) -> Self {
+        Self {
+            event,
+            channel,
+            data,
+            user_id: None,
+            position: None,
+        }
+    }
+
+    /// The WebSocket frame, which has about this many bytes.
+    fn frame(&self, bytes: usize) -> Bytes {
+        text_frame_by(bytes, |buffer| {
+            serde_json::to_writer(buffer, self).expect("our frames always encode");
+        })
+    }
 }
 
 /// A position for clients. The epoch is text, because JavaScript's numbers are too small.
@@ -88,6 +109,9 @@ fn published(channel: &ChannelName, publication: &Publication, position: Option<
     })
 }
 
+/// Enough for most frames without content.
+const FRAME_BYTES: usize = 180;
+
 const SUCCEEDED: &str = "pusher_internal:subscription_succeeded";
 const WATCHLIST: &str = "pusher_internal:watchlist_events";
 const COUNT: &str = "pusher_internal:subscription_count";
@@ -100,7 +124,7 @@ pub(super) fn members<'a>(
     came: &'a [User],
     went: &'a [Arc<str>],
 ) -> impl Iterator<Item = String> + 'a {
-    let frame = |event, data| json(event, Some(channel.as_str()), data);
+    let frame = |event, data| text(&Envelope::of(event, Some(channel.as_str()), data));
     let went = went
         .iter()
         .map(move |user| frame(MEMBER_REMOVED, removed(user)));
@@ -118,7 +142,7 @@ fn added(user: &User) -> String {
     }
     text(&Added {
         user_id: &user.id,
-        user_info: &info(user),
+        user_info: info(user),
     })
 }
 
@@ -131,9 +155,9 @@ fn removed(user: &str) -> String {
 }
 
 /// The signed information about a user. It is valid JSON, checked when the user joined.
-fn info(user: &User) -> Cow<'static, RawValue> {
+fn info(user: &User) -> &RawValue {
     let text = user.info.as_deref().unwrap_or("null");
-    RawValue::from_string(text.to_owned()).map_or(Cow::Borrowed(RawValue::NULL), Cow::Owned)
+    serde_json::from_str(text).unwrap_or(RawValue::NULL)
 }
 
 /// The members of a presence channel, or some of them, and the number of all.
@@ -141,8 +165,7 @@ struct Present<'a>(&'a Users, Option<u32>);
 
 impl Serialize for Present<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let ids = self.0.iter().map(|user| user.id);
-        let ids: Vec<Arc<str>> = ids.collect();
+        let ids = Vec::from_iter(self.0.iter().map(|user| &*user.id));
         let mut present = serializer.serialize_struct("presence", 3)?;
         let count = self.1.map_or(ids.len(), |count| count as usize);
         present.serialize_field("count", &count)?;
@@ -156,15 +179,42 @@ struct Hash<'a>(&'a Users);
 
 impl Serialize for Hash<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_map(self.0.iter().map(|user| {
-            let info = info(&user);
-            (user.id, info)
-        }))
+        serializer.collect_map(self.0.iter().map(|user| (&*user.id, info(user))))
+    }
+}
+
+/// A value whose JSON is a string in other JSON. It is escaped while it is encoded, without a copy.
+struct Nested<T>(T);
+
+impl<T: Serialize> Serialize for Nested<T> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+impl<T: Serialize> fmt::Display for Nested<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        serde_json::to_writer(Pieces(f), &self.0).map_err(|_| fmt::Error)
+    }
+}
+
+/// Takes the output of serde_json, which never divides a character.
+struct Pieces<'a, 'b>(&'a mut fmt::Formatter<'b>);
+
+impl io::Write for Pieces<'_, '_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let text = str::from_utf8(bytes).map_err(io::Error::other)?;
+        self.0.write_str(text).map_err(io::Error::other)?;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 
 /// Encodes a frame. Strict clients need `data` to be a string, except in errors, pings and pongs.
-pub(super) fn encode(frame: &ServerMessage) -> String {
+pub(super) fn encode(frame: &ServerMessage) -> Bytes {
     #[derive(Serialize)]
     struct Established {
         socket_id: String,
@@ -237,9 +287,9 @@ pub(super) fn encode(frame: &ServerMessage) -> String {
                 socket_id: connection.to_string(),
                 activity_timeout: *activity_timeout_secs,
             };
-            json("pusher:connection_established", None, text(&data))
+            framed("pusher:connection_established", None, text(&data))
         }
-        ServerMessage::Error { code, message } => json(
+        ServerMessage::Error { code, message } => framed(
             "pusher:error",
             None,
             Error {
@@ -247,8 +297,8 @@ pub(super) fn encode(frame: &ServerMessage) -> String {
                 message,
             },
         ),
-        ServerMessage::Ping => json("pusher:ping", None, Empty {}),
-        ServerMessage::Pong => json("pusher:pong", None, Empty {}),
+        ServerMessage::Ping => framed("pusher:ping", None, Empty {}),
+        ServerMessage::Pong => framed("pusher:pong", None, Empty {}),
         ServerMessage::Subscribed {
             channel,
             position,
@@ -261,7 +311,7 @@ pub(super) fn encode(frame: &ServerMessage) -> String {
                 recovered: *recovered,
                 truncated: *is_truncated,
             };
-            json(SUCCEEDED, Some(channel.as_str()), text(&data))
+            framed(SUCCEEDED, Some(channel.as_str()), text(&data))
         }
         ServerMessage::Entered {
             channel,
@@ -277,20 +327,22 @@ pub(super) fn encode(frame: &ServerMessage) -> String {
                 recovered: *recovered,
                 truncated: *is_truncated,
             };
-            json(SUCCEEDED, Some(channel.as_str()), text(&data))
+            // A list can have megabytes. The allocator keeps each copy for a second.
+            let envelope = Envelope::of(SUCCEEDED, Some(channel.as_str()), Nested(data));
+            envelope.frame(FRAME_BYTES + users.bytes() / 4 * 5)
         }
         ServerMessage::SignedIn { user_data } => {
             let data = SignedInData { user_data };
-            json("pusher:signin_success", None, text(&data))
+            framed("pusher:signin_success", None, text(&data))
         }
-        ServerMessage::TokenRevoked => json("dunlin:token_revoked", None, text(&Empty {})),
-        &ServerMessage::TokenExpiring { exp } => json(
+        ServerMessage::TokenRevoked => framed("dunlin:token_revoked", None, text(&Empty {})),
+        &ServerMessage::TokenExpiring { exp } => framed(
             "dunlin:token_expiring",
             None,
             text(&Expiry { exp: Some(exp) }),
         ),
         &ServerMessage::TokenAccepted { exp } => {
-            json("dunlin:token_accepted", None, text(&Expiry { exp }))
+            framed("dunlin:token_accepted", None, text(&Expiry { exp }))
         }
         ServerMessage::Watched(news) => {
             let event = |name, user_ids: &[Arc<str>]| WatchlistEvent {
@@ -305,16 +357,16 @@ pub(super) fn encode(frame: &ServerMessage) -> String {
                 .into_iter()
                 .filter(|event| !event.user_ids.is_empty());
             let events = events.collect();
-            json(WATCHLIST, None, text(&WatchlistEvents { events }))
+            framed(WATCHLIST, None, text(&WatchlistEvents { events }))
         }
         ServerMessage::Count { channel, count } => {
             let data = CountData {
                 subscription_count: *count,
             };
-            json(COUNT, Some(channel.as_str()), text(&data))
+            framed(COUNT, Some(channel.as_str()), text(&data))
         }
         ServerMessage::CacheMiss { channel } => {
-            json("pusher:cache_miss", Some(channel.as_str()), text(&Empty {}))
+            framed("pusher:cache_miss", Some(channel.as_str()), text(&Empty {}))
         }
         ServerMessage::Moved { channel, position } => {
             let data = MovedData {
@@ -322,7 +374,7 @@ pub(super) fn encode(frame: &ServerMessage) -> String {
                 epoch: position.epoch.to_string(),
                 offset: position.offset.0,
             };
-            json("dunlin:position", None, text(&data))
+            framed("dunlin:position", None, text(&data))
         }
         ServerMessage::SubscriptionRefused {
             channel,
@@ -335,7 +387,7 @@ pub(super) fn encode(frame: &ServerMessage) -> String {
                 error: message,
                 status: *status,
             };
-            json("pusher:subscription_error", Some(channel), data)
+            framed("pusher:subscription_error", Some(channel), data)
         }
         // Without a `channel` member: clients would pass the frame to the handlers of that
         // channel, as if it were a publication.
@@ -346,19 +398,13 @@ pub(super) fn encode(frame: &ServerMessage) -> String {
                 earliest: gap.earliest.0,
                 latest: gap.latest.to_string(),
             };
-            json("dunlin:gap", None, text(&data))
+            framed("dunlin:gap", None, text(&data))
         }
     }
 }
 
-fn json(event: &str, channel: Option<&str>, data: impl Serialize) -> String {
-    text(&Envelope {
-        event,
-        channel,
-        data,
-        user_id: None,
-        position: None,
-    })
+fn framed(event: &str, channel: Option<&str>, data: impl Serialize) -> Bytes {
+    Envelope::of(event, channel, data).frame(FRAME_BYTES)
 }
 
 fn text(value: &impl Serialize) -> String {
@@ -375,7 +421,39 @@ mod tests {
     use proto::time::UnixTime;
 
     fn check(frame: &ServerMessage, golden: Expect) {
-        golden.assert_eq(&encode(frame));
+        golden.assert_eq(&payload(frame));
+    }
+
+    fn payload(frame: &ServerMessage) -> String {
+        let frame = encode(frame);
+        let text = &frame[frame.windows(2).position(|it| it == b"{\"").unwrap()..];
+        let text = str::from_utf8(text).unwrap();
+        assert_eq!(frame, crate::websocket::text_frame(text));
+        text.to_owned()
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn a_list_keeps_its_ids_and_infos(
+            members in proptest::collection::btree_map(".{0,9}", ".{0,900}", 0..100),
+        ) {
+            let users = members.iter().map(|(id, info)| User {
+                id: id.as_str().into(),
+                info: Some(text(info).into()),
+            });
+            let frame = payload(&ServerMessage::Entered {
+                channel: "presence-room".parse().unwrap(),
+                position: None,
+                recovered: None,
+                is_truncated: false,
+                users: Arc::new(users.collect()),
+                count: None,
+            });
+            let ids = text(&Vec::from_iter(members.keys()));
+            let (count, hash) = (members.len(), text(&members));
+            let data = format!(r#"{{"presence":{{"count":{count},"ids":{ids},"hash":{hash}}}}}"#);
+            assert_eq!(frame, text(&Envelope::of(SUCCEEDED, Some("presence-room"), data)));
+        }
     }
 
     #[test]

@@ -15,7 +15,6 @@ use crate::access;
 use crate::history::{InvalidRewind, Rewind};
 use crate::protocol::Recover;
 use crate::watchlist::News;
-use crate::websocket::text_frame;
 
 /// A command of a client.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -221,6 +220,6 @@ impl Command {
 impl ServerMessage {
     /// As a WebSocket frame.
     pub(super) fn frame(&self) -> Bytes {
-        text_frame(&encode(self))
+        encode(self)
     }
 }

@@ -9,6 +9,7 @@ use proto::id::ConnectionId;
 use super::Clients;
 use crate::memory::{CONNECTION_BYTES, Holder};
 use crate::protocol::{Close, CloseReason};
+use crate::worker::Effect;
 use crate::worker::client::Stage;
 use crate::workers::ConnectionIndex;
 
@@ -117,9 +118,10 @@ impl<S: io::Write> Clients<S> {
     }
 
     /// Whether the client of a further answer would be the first to be disconnected, because the outboxes
-    /// are full.
+    /// or the gateway's memory are full.
     pub(in crate::worker) fn has_no_room_for(&self, bytes: usize) -> bool {
-        !self.budget.fits(bytes) && self.waiting().all(|(other, _)| other <= bytes)
+        !self.budget.may_build(bytes)
+            || !self.budget.fits(bytes) && self.waiting().all(|(other, _)| other <= bytes)
     }
 
     /// Disconnects a client for its size, and drops what it holds.
@@ -128,6 +130,7 @@ impl<S: io::Write> Clients<S> {
             "the server has no memory left, and this connection is among the largest, with {bytes} bytes"
         );
         self.close_at_once(index, &Close::new(CloseReason::Full, message));
+        self.effects.push(Effect::TooLarge(bytes));
         let outbox = self.get(index).map(|client| &client.output.outbox);
         if outbox.is_some_and(|outbox| outbox.bytes() + outbox.overhead() > TORN_BYTES_MAX) {
             self.lose(index);

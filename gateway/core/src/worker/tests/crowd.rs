@@ -231,3 +231,31 @@ fn a_member_that_catches_up_is_notified_once_of_a_change_of_the_list() {
     assert_eq!(written.matches("member_removed").count(), 1, "{written}");
     assert!(written.contains("dunlin:gap"), "{written}");
 }
+
+#[test]
+fn a_list_that_cannot_fit_is_not_encoded_and_operators_learn_of_it() {
+    let (mut bench, _, slow) = with_member_of(Slow::Disconnect, Presence::List);
+    slow.take(0);
+    bench.publish_to(room(), 1, "x");
+    let (client, socket) = bench.connect();
+    join(&mut bench, client, Recover::No, "late");
+    let Some(edge::Input::Enter { place, member, .. }) = bench.worker.next_for_edge() else {
+        panic!("the edge receives the member");
+    };
+    let users = Users::from_iter((0..2_000).map(|number| user(&number.to_string())));
+    let reported = Effect::TooLarge(users.bytes());
+    let welcome = Step::Welcome {
+        place,
+        connection: member.connection,
+        position: at(1),
+        users: Arc::new(users),
+        count: None,
+        kept: None,
+        missed: None,
+    };
+    bench.step_of(room(), welcome);
+    bench.run();
+    let written = socket.take(0);
+    assert!(written.contains("4100") && !written.contains("subscription_succeeded"));
+    assert!(bench.effects.contains(&reported));
+}
