@@ -136,6 +136,7 @@ fn publish_at_owner(bencher: Bencher<'_, '_>) {
         is_counted: false,
         bytes_max: None,
         is_signed: false,
+        counted: 0,
     };
     let input = Input::Request {
         from: gateway.clone(),

@@ -1,12 +1,60 @@
-//! Counts the messages on the bus of a cluster, from the metrics of its processes.
+//! Counts the messages on the bus of a cluster, from the metrics of its processes or on the bus itself.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
+use proto::codec;
+use proto::message::{Message, Request};
+use proto_bus::{Bus, NatsBus, NatsOptions, Subscription};
 
 use crate::client::{get, metric_at};
 use crate::cluster::Cluster;
-use crate::eventually;
+use crate::{eventually, pace};
+
+/// Sees the requests that gateways send to some nodes.
+#[derive(Debug)]
+pub struct Observer {
+    bus: Arc<NatsBus>,
+    nodes: Vec<Subscription>,
+}
+
+impl Observer {
+    /// Returns when it has the bus.
+    pub async fn start(cluster: &Cluster, names: &[&str]) -> Result<Self> {
+        let options = NatsOptions {
+            servers: cluster.nats.url(),
+            ..NatsOptions::default()
+        };
+        let (bus, mut nodes) = (NatsBus::connect(options).await?, Vec::new());
+        for node in names {
+            let subject = format!("dunlin.dunlin.node.{node}").parse()?;
+            nodes.push(bus.subscribe(subject).await?);
+        }
+        let is_connected = async || bus.stats().connected.then_some(());
+        eventually("the observer has the bus", is_connected).await;
+        Ok(Self { bus, nodes })
+    }
+
+    /// The requests so far, including those that are still on their way.
+    pub async fn requests(mut self) -> Result<Vec<Request>> {
+        pace(Duration::from_millis(200)).await;
+        let mut all = Vec::new();
+        for node in &mut self.nodes {
+            for payload in std::iter::from_fn(|| node.try_next()) {
+                if let Message::Requests(batch) = codec::decode(&payload)? {
+                    all.extend(batch.requests);
+                }
+            }
+        }
+        ensure!(
+            self.bus.stats().dropped == 0,
+            "the observer has missed requests"
+        );
+        Ok(all)
+    }
+}
 
 /// Messages so far by process, direction and kind, without beats.
 pub async fn counts(cluster: &Cluster) -> Result<BTreeMap<String, f64>> {

@@ -288,10 +288,14 @@ impl Cluster {
         self.add_gateway_by(name, command).await
     }
 
+    /// Replaces the file of [`Self::add_gateways_of`].
+    pub fn set_apps(&self, apps: &str) -> Result<PathBuf> {
+        self.folder.file("apps.toml", apps)
+    }
+
     /// Starts gateways with this app configuration, and waits until the cluster is ready.
     pub async fn add_gateways_of(&mut self, apps: &str, names: &[&str]) -> Result<()> {
-        self.folder.file("apps.toml", apps)?;
-        let path = self.folder.path("apps.toml");
+        let path = self.set_apps(apps)?;
         let path = path.to_str().context("the path is not valid UTF-8")?;
         let bus = self.nats.url();
         for name in names {

@@ -5,17 +5,16 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use futures_util::{StreamExt, TryStreamExt, stream};
-use proto::codec;
-use proto::message::{Message, Request};
-use proto_bus::{Bus, NatsBus, NatsOptions};
+use proto::message::Request;
 use serde::Serialize;
 use serde_json::json;
 use tokio::time::Instant;
 
+use crate::bus_messages::Observer;
 use crate::client::{Pusher, metric};
 use crate::cluster::Cluster;
+use crate::lasts;
 use crate::traffic::Publisher;
-use crate::{eventually, lasts};
 
 const CHANNELS_PER_CLIENT: usize = 100;
 /// The clients whose channels get a publication after the death.
@@ -60,18 +59,8 @@ pub async fn lose_a_node(cluster: &mut Cluster, channels: usize) -> Result<Costs
     for channel in (0..WATCHERS).flat_map(channels_of) {
         publishers.push((channel, Publisher::connect(&from).await?));
     }
-    let bus = NatsBus::connect(NatsOptions {
-        servers: cluster.nats.url(),
-        ..NatsOptions::default()
-    })
-    .await?;
-    let mut requests = Vec::new();
-    for node in cluster.nodes.keys() {
-        let subject = format!("dunlin.dunlin.node.{node}").parse()?;
-        requests.push(bus.subscribe(subject).await?);
-    }
-    let is_connected = async || bus.stats().connected.then_some(());
-    eventually("the observer has the bus", is_connected).await;
+    let nodes = Vec::from_iter(cluster.nodes.keys().map(String::as_str));
+    let observer = Observer::start(&cluster, &nodes).await?;
 
     let (victim, began) = (cluster.victim(1).await?, Instant::now());
     cluster.kill_node(&victim).await?;
@@ -92,20 +81,12 @@ pub async fn lose_a_node(cluster: &mut Cluster, channels: usize) -> Result<Costs
     // Long enough for a restatement to begin, if digests differ.
     lasts(Duration::from_secs(10)).await;
     let (mut joins, mut moved) = (0_u32, HashSet::new());
-    for of_node in &mut requests {
-        while let Some(payload) = of_node.try_next() {
-            let Message::Requests(batch) = codec::decode(&payload)? else {
-                continue;
-            };
-            for request in batch.requests {
-                if let Request::Join(join) = request {
-                    joins += 1;
-                    moved.insert(join.key);
-                }
-            }
+    for request in observer.requests().await? {
+        if let Request::Join(join) = request {
+            joins += 1;
+            moved.insert(join.key);
         }
     }
-    ensure!(bus.stats().dropped == 0, "the observer has missed requests");
     ensure!(moved.len() > channels / 5, "{} have moved", moved.len());
     Ok(Costs {
         longest_delivery_ms: longest.as_secs_f64() * 1_000.0,

@@ -21,6 +21,7 @@ mod presence;
 mod pusher_bars;
 mod quiet;
 mod restarts;
+mod room_bars;
 mod slow_clients;
 mod slow_disks;
 mod slow_nodes;

@@ -25,6 +25,7 @@ mod channels {
     mod memory;
     mod publishing;
     mod recovery;
+    pub(crate) mod rooms;
     mod sub_resumes;
     pub(crate) mod webhooks;
 }

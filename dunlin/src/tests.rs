@@ -33,6 +33,7 @@ fn flags_and_variables_are_read_without_what_stands_around_them() {
         ("bus-tls-first", "1"),
         ("bus-password-encoded", "1"),
         ("script", "{}"),
+        ("plan", "{}"),
         ("rebalance", "all"),
         ("outbox-bytes-max", "64k"),
         ("memory-budget", "64MiB"),

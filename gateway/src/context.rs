@@ -26,6 +26,7 @@ use crate::core::token::{self, Grant, Purpose};
 use crate::core::work::Party;
 use crate::history::Histories;
 use crate::load;
+use crate::members::Members;
 use crate::work::SharedLedger;
 
 use crate::mesh;
@@ -40,6 +41,7 @@ pub(crate) struct Context {
     pub(crate) config: Arc<Config>,
     pub(crate) mesh: mesh::Handle,
     pub(crate) histories: Histories,
+    pub(crate) members: Members,
     pub(crate) tokens: Tokens,
     /// The format of the cluster.
     pub(crate) format: watch::Receiver<Format>,

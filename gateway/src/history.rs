@@ -1,11 +1,8 @@
 //! Shell: reads and clears histories, for all protocols.
 //!
-//! Equal reads share a question to the owner. One is on its way, and those that arrive meanwhile wait
-//! for the next, so no answer is older than its request.
+//! Equal reads [share](callers) a question to the owner.
 
-use std::collections::HashMap;
-use std::collections::hash_map::Entry;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use prometheus::IntCounter;
@@ -18,6 +15,7 @@ use proto::time::UnixTime;
 use tokio::sync::{oneshot, watch};
 use tokio::time::sleep;
 
+use crate::callers::{self, all_left};
 use crate::core::access::{Authorization, Manage, ReadHistory, Subscribe};
 use crate::core::history::Rewound;
 use crate::core::uplink::Order;
@@ -25,9 +23,6 @@ use crate::core::work::Party;
 use crate::work::SharedLedger;
 use crate::{answers, mesh};
 
-/// The pause between equal rewinds. A crowd that arrives costs the owner 20 reads per second and
-/// gateway.
-const REWIND_PAUSE: Duration = Duration::from_millis(50);
 /// The pause before a worker learns of a failure, because it asks again at once.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
@@ -43,11 +38,7 @@ pub(crate) struct Histories {
     answers: SharedLedger,
 }
 
-type Caller<T> = oneshot::Sender<Result<Arc<T>, ErrorCode>>;
-
-/// The callers that wait for the next question. A read has an entry while a task asks for it.
-#[derive(Debug)]
-struct Callers<T>(Mutex<HashMap<Read, Vec<Caller<T>>>>);
+type Callers<T> = callers::Callers<Read, Result<Arc<T>, ErrorCode>>;
 
 impl Histories {
     pub(crate) fn new(
@@ -61,8 +52,8 @@ impl Histories {
             mesh,
             book,
             reads,
-            pages: Arc::new(Callers(Mutex::default())),
-            rewinds: Arc::new(Callers(Mutex::default())),
+            pages: Arc::default(),
+            rewinds: Arc::default(),
         }
     }
 
@@ -151,6 +142,8 @@ impl Histories {
             let (histories, callers) = (self.clone(), Arc::clone(callers));
             // A task, because the first caller may leave.
             tokio::spawn(async move {
+                // Callers that were woken together ask together.
+                tokio::task::yield_now().await;
                 while let Some(mut waiting) = callers.take(&read) {
                     // A crowd shares the page of a rewind, and its room. Other callers have reserved theirs.
                     let mut room = histories.answers.reservation(&read.key.app, Party::Clients);
@@ -183,44 +176,11 @@ impl Histories {
                         // The callers take the page before its room is free.
                         tokio::task::yield_now().await;
                         drop(room);
-                        sleep(REWIND_PAUSE).await;
+                        sleep(callers::PAUSE).await;
                     }
                 }
             });
         }
         answer.await.unwrap_or(Err(ErrorCode::Unavailable))
-    }
-}
-
-/// Returns when no caller waits any more.
-async fn all_left<T>(callers: &mut [Caller<T>]) {
-    for caller in callers {
-        caller.closed().await;
-    }
-}
-
-impl<T> Callers<T> {
-    /// Returns whether the read needs a task.
-    fn insert(&self, read: Read, caller: Caller<T>) -> bool {
-        let mut all = self.lock();
-        let entry = all.entry(read);
-        let is_new = matches!(entry, Entry::Vacant(_));
-        entry.or_default().push(caller);
-        is_new
-    }
-
-    /// `None`: nobody waits, and the task must end.
-    fn take(&self, read: &Read) -> Option<Vec<Caller<T>>> {
-        let mut all = self.lock();
-        let waiting = std::mem::take(all.get_mut(read)?);
-        if waiting.is_empty() {
-            all.remove(read);
-            return None;
-        }
-        Some(waiting)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<Read, Vec<Caller<T>>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -27,6 +27,7 @@ mod body;
 mod bridge;
 #[expect(clippy::disallowed_methods, reason = "shell: pauses between rounds")]
 mod budget;
+mod callers;
 mod config;
 #[expect(
     clippy::disallowed_methods,
@@ -57,6 +58,11 @@ mod listing;
     reason = "shell: measures idle connections by the clock"
 )]
 mod load;
+#[expect(
+    clippy::disallowed_methods,
+    reason = "shell: runs the tasks that share questions"
+)]
+mod members;
 #[expect(
     clippy::disallowed_methods,
     reason = "shell: owns the clock of the edge"

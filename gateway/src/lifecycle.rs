@@ -149,6 +149,9 @@ async fn await_apps(config: &Config, mut shutdown: watch::Receiver<bool>) -> boo
     may_serve
 }
 
+/// How long after its window a draining gateway waits for members to return. The process has five seconds.
+const LAST_GRACE: std::time::Duration = std::time::Duration::from_secs(3);
+
 /// What a gateway has prepared before it has a shard map.
 struct Startup {
     bound: server::BoundSocket,
@@ -245,7 +248,10 @@ async fn serve(
             () = tokio::time::sleep(config.drain_delay) => {}
             () = hurry.notified() => {}
         }
-        restart::announce(&config, &to_mesh, &to_workers).await;
+        let is_alone = restart::announce(&config, &to_mesh, &to_workers).await;
+        // Members must not leave while their clients connect to another gateway.
+        let patience = (config.leaving.window + LAST_GRACE) * u32::from(!is_alone);
+        tokio::time::Instant::now() + patience
     });
     let context = context::Context {
         started: std::time::Instant::now(),
@@ -254,6 +260,7 @@ async fn serve(
         admission: mesh.admission(),
         users,
         histories,
+        members: crate::members::Members::new(mesh.handle(), answers.clone()),
         tokens: tokens.clone(),
         format,
         book,
@@ -285,10 +292,10 @@ async fn serve(
         frontend.start(&mailboxes);
     }
     // The mesh signals last, so that pending requests get their answers.
-    let (stop_mesh, mesh_shutdown) = watch::channel(false);
+    let (stop_mesh, mesh_shutdown) = tokio::sync::oneshot::channel();
     // The node of a single server stops while its gateway drains, which is no outage.
     let mesh = mesh.serving(frontends).probing_until(shutdown.clone());
-    let mut mesh = tokio::spawn(mesh.run(mailboxes, mesh_shutdown));
+    let mut mesh = tokio::spawn(mesh.run(mailboxes, async { mesh_shutdown.await.ok() }));
     if let Some(tls) = tls.clone() {
         let fresh = tls.keep_fresh(Arc::clone(&metrics), stopping.clone());
         tasks.spawn(async move {
@@ -318,14 +325,15 @@ async fn serve(
     tasks.spawn(server::run(listener, serving, stopping));
     tracing::info!(gateway = %config.gateway.id, incarnation = config.gateway.incarnation.0, "gateway serves");
     ready.send_replace(true);
-    let mut shutdown = shutdown;
+    let (mut shutdown, mut deadline) = (shutdown, tokio::time::Instant::now());
     loop {
         tokio::select! {
             _ = shutdown.wait_for(|stop| *stop), if *ready.borrow() => {
                 ready.send_replace(false);
                 draining.set(1);
             }
-            () = &mut delay, if !*stop.borrow() => {
+            end = &mut delay, if !*stop.borrow() => {
+                deadline = end;
                 stop.send_replace(true);
             }
             ended = &mut mesh => return ended.map_err(Error::Panicked)?,
@@ -335,6 +343,6 @@ async fn serve(
             },
         }
     }
-    let _ = stop_mesh.send(true);
+    let _ = stop_mesh.send(deadline);
     mesh.await.map_err(Error::Panicked)?
 }

@@ -25,6 +25,7 @@ use proto_bus::conditions::of_gateways::{CHANNELS_BEHIND, FOREIGN_NODES};
 use proto_bus::ticks::{self, Ticker};
 use standings::StandingsOutput;
 use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
 
 use crate::admission::SharedAdmission;
 use crate::budget::{self, Budget};
@@ -131,11 +132,11 @@ impl Mesh {
         }
     }
 
-    /// Runs until shutdown.
+    /// Runs until `shutdown` returns. If that returns a time, leaving members may keep it running until then.
     pub(crate) async fn run(
         mut self,
         workers: Vec<Mailbox>,
-        mut shutdown: watch::Receiver<bool>,
+        shutdown: impl Future<Output = Option<Instant>>,
     ) -> Result<(), Error> {
         let mut tick = Ticker::for_traffic(TICK, ticks::QUIET_STEP);
         let (mut rebalance, mut turn) = (ticks::every(crate::core::rebalance::TICK), 0);
@@ -150,11 +151,20 @@ impl Mesh {
                 .handle(Timestamp::now(), Input::Probe(true), &mut effects);
             self.perform(&mut effects, &workers).await?;
         }
-        let mut stopped = pin!(async { drop(shutdown.wait_for(|stop| *stop).await) });
+        let mut stopped = pin!(shutdown);
+        let mut deadline = None;
         loop {
+            // After the shutdown, only members that may return keep it.
+            let is_needed = || self.edge.has_leaving_members() || !self.inboxes.mailbox.is_empty();
+            if deadline.is_some_and(|end| end <= Instant::now() || !is_needed()) {
+                return Ok(());
+            }
             // Not biased: otherwise a busy source would delay all sources after it.
             tokio::select! {
-                () = &mut stopped => return Ok(()),
+                end = &mut stopped, if deadline.is_none() => match end {
+                    Some(end) => deadline = Some(end),
+                    None => return Ok(()),
+                },
                 () = tick.tick() => {
                     if self.probes_end.take_if(|end| *end.borrow()).is_some() {
                         self.edge.handle(Timestamp::now(), Input::Probe(false), &mut effects);
@@ -397,6 +407,7 @@ impl Mesh {
                 }
                 Effect::Probed(outcome) => self.output.metrics.probes.count(outcome),
                 Effect::Probes(record) => self.output.metrics.probes.replace(record),
+                Effect::ListExceeded(key) => show_exceeded_list(&key),
                 Effect::Malformed => self.output.metrics.mesh.malformed.inc(),
                 Effect::Reborn { incarnation } => {
                     self.requests.clear();
@@ -507,4 +518,19 @@ enum Source {
     Shared,
     Beats,
     Maps,
+}
+
+/// For how long status shows a channel after a member has found its list full.
+const EXCEEDED_SHOWN: Duration = Duration::from_secs(60);
+
+fn show_exceeded_list(key: &ChannelKey) {
+    // Only such names can name users.
+    let name = Some(key.channel.as_str()).filter(|name| !name.contains('#'));
+    let cause = format!("the list of {} is full", name.unwrap_or("a channel"));
+    conditions::raise_for(
+        EXCEEDED_SHOWN,
+        conditions::of_gateways::LIST_EXCEEDED,
+        key.app.as_str(),
+        cause,
+    );
 }

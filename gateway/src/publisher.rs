@@ -34,7 +34,7 @@ impl Publisher {
         config: Config,
         bus: BusHandle,
         metrics: Arc<Metrics>,
-        shutdown: watch::Receiver<bool>,
+        mut shutdown: watch::Receiver<bool>,
     ) -> Result<Option<Self>, Error> {
         let seeker = mesh::Seeker::subscribe(config, bus, metrics).await?;
         let Some(mesh) = seeker.find(shutdown.clone()).await else {
@@ -42,7 +42,10 @@ impl Publisher {
         };
         Ok(Some(Self {
             mesh: mesh.handle(),
-            task: tokio::spawn(mesh.run(Vec::new(), shutdown)),
+            task: tokio::spawn(mesh.run(Vec::new(), async move {
+                let _ = shutdown.wait_for(|stop| *stop).await;
+                None
+            })),
         }))
     }
 

@@ -20,19 +20,24 @@ const SILENT_MS: u64 = 2_000;
 /// How long the port stays open for clients that reconnect at once.
 const RECONNECT_WINDOW: Duration = Duration::from_millis(250);
 
-/// Disconnects all clients at once, unless another gateway can take them.
-pub(crate) async fn announce(config: &Config, mesh: &mesh::Handle, workers: &[worker::Handle]) {
+/// Disconnects all clients at once, unless another gateway can take them. Returns whether it has.
+pub(crate) async fn announce(
+    config: &Config,
+    mesh: &mesh::Handle,
+    workers: &[worker::Handle],
+) -> bool {
     let (code, stays_open) = match config.mode {
         Mode::Server => (CloseReason::Restarting, Duration::ZERO),
         Mode::Gateway if is_only_gateway(config, mesh).await => {
             (CloseReason::GoingAway, RECONNECT_WINDOW)
         }
-        Mode::Gateway => return,
+        Mode::Gateway => return false,
     };
     for worker in workers {
         worker.restart(code);
     }
     tokio::time::sleep(stays_open).await;
+    true
 }
 
 async fn is_only_gateway(config: &Config, mesh: &mesh::Handle) -> bool {

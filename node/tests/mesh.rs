@@ -101,6 +101,7 @@ fn join(fence: u64, version: u64) -> Request {
         is_counted: false,
         bytes_max: None,
         is_signed: false,
+        counted: 0,
     })
 }
 

@@ -9,9 +9,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::channel::{Alphabet, CHANNEL_BYTES_MAX, ChannelKey, ChannelKind, ChannelName};
-use crate::content::EVENT_BYTES_MAX;
+use crate::content::{Content, EVENT_BYTES_MAX, Keeping};
 use crate::id::AppId;
-use crate::presence::INFO_BYTES_MAX;
+use crate::namespace;
+use crate::presence::{INFO_BYTES_MAX, Places};
+use crate::rules::ChannelRules;
 use crate::webhook::HiddenText;
 
 pub mod centrifuge;
@@ -83,6 +85,8 @@ pub struct App {
     pub bounds: Bounds,
     /// Whether clients may publish to each other.
     pub client_events: bool,
+    /// Patterns for the names of client events that no history keeps.
+    pub transient_events: Vec<String>,
     /// Whether clients receive the number of subscribers of their channels.
     pub subscription_count: bool,
     /// Whether the ids of presence members are those of users, so that a disconnect ends their connections.
@@ -140,8 +144,10 @@ pub struct Bounds {
     pub event_channels_max: usize,
     /// Events of one batch.
     pub batch_events_max: usize,
-    /// Users in a presence channel. `None`: [`USERS_MAX`](crate::presence::USERS_MAX).
+    /// Users in a presence channel. `None`: nobody is refused.
     pub users_max: Option<u32>,
+    /// Users in the list of a presence channel. `None`: [`USERS_MAX`](crate::presence::USERS_MAX).
+    pub listed_max: Option<u32>,
     /// Size of the `user_info` of a presence member.
     pub user_info_bytes_max: usize,
 }
@@ -154,6 +160,7 @@ impl Default for Bounds {
             event_channels_max: 100,
             batch_events_max: 10,
             users_max: None,
+            listed_max: None,
             user_info_bytes_max: INFO_BYTES_MAX,
         }
     }
@@ -227,6 +234,7 @@ impl App {
             payload_bytes_max: PAYLOAD_BYTES_DEFAULT,
             bounds: Bounds::default(),
             client_events: false,
+            transient_events: Vec::new(),
             subscription_count: false,
             members_are_users: false,
             client_event_rate: None,
@@ -249,6 +257,38 @@ impl App {
         if let Some(leniency) = &self.leniency {
             leniency.note(request, rule);
         }
+    }
+
+    /// The list of members in one of its channels.
+    pub fn places(&self, rules: &ChannelRules<'_>) -> Places {
+        let Bounds {
+            users_max,
+            listed_max,
+            ..
+        } = self.bounds;
+        match rules.is_of_user() {
+            true => Places {
+                most: users_max,
+                counts_rest: false,
+            },
+            false => Places {
+                most: users_max.or(listed_max),
+                counts_rest: users_max.is_none() || rules.counts_members,
+            },
+        }
+    }
+
+    /// Marks the event of a client as transient, if its name says so.
+    pub fn client_event(&self, content: Content) -> Content {
+        let mut patterns = self.transient_events.iter();
+        if !patterns.any(|pattern| namespace::matches(pattern, &content.event)) {
+            return content;
+        }
+        let keeping = Keeping {
+            is_transient: true,
+            ..content.keeping().clone()
+        };
+        content.with_keeping(keeping)
     }
 
     fn asks_for_bare_paths(&self) -> bool {

@@ -66,6 +66,8 @@ pub struct Tally {
     pub shard: u16,
     /// Messages times their recipients.
     pub deliveries: u64,
+    /// Those of them that are joins and leaves.
+    pub joins: u64,
     /// The number of messages.
     pub publications: u32,
     /// The size of their data.

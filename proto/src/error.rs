@@ -61,7 +61,7 @@ error_codes! {
     /// The page's origin is not among the app's allowed origins.
     ForbiddenOrigin = "forbidden_origin", 403, "Add the origin to the app's allowed_origins.";
     /// The channel cannot be read or published to this way, or not with this token.
-    ForbiddenChannel = "forbidden_channel", 403, "Get a token that names the channel. Presence channels need a WebSocket connection.";
+    ForbiddenChannel = "forbidden_channel", 403, "Get a token that names the channel. Presence channels need a WebSocket connection, or an app with `listed_max`.";
     /// The namespace of the channel has `client_history = "none"`, so clients may not read or rewind it.
     ForbiddenHistory = "forbidden_history", 403, "Let the backend read the history with a signed request.";
     /// No app has this id or key.

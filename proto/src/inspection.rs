@@ -239,6 +239,9 @@ pub struct MembersInfo {
     pub ids: Vec<String>,
     /// The number of connections at each gateway.
     pub connections: BTreeMap<GatewayId, u32>,
+    /// Format 4: the connections beyond the list.
+    #[serde(default, skip_serializing_if = "crate::message::is_zero")]
+    pub counted: u32,
 }
 
 impl MembersInfo {
@@ -498,6 +501,8 @@ pub enum HotReason {
     Size,
     /// It has many subscribers.
     Subscribers,
+    /// Most of its deliveries are joins and leaves. Only gateways know that, so no owner sends it.
+    Joins,
 }
 
 impl HotReason {
@@ -508,6 +513,7 @@ impl HotReason {
             Self::Gateways => "gateways",
             Self::Size => "size",
             Self::Subscribers => "subscribers",
+            Self::Joins => "joins",
         }
     }
 }

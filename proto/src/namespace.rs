@@ -145,6 +145,8 @@ pub struct Namespaces {
     is_whole: bool,
     /// The keys that the file has written out, with the index of their entry. They are not sent.
     written: BTreeSet<(usize, Key)>,
+    /// For simulations: how many joins, leaves and transient messages a history keeps. It is not sent.
+    pub uncounted_max: Option<u32>,
 }
 
 impl Namespaces {

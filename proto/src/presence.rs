@@ -6,7 +6,8 @@
 
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::ser::SerializeStructVariant;
+use serde::{Deserialize, Serialize, Serializer};
 
 use crate::id::ConnectionId;
 use crate::position::Position;
@@ -17,10 +18,46 @@ mod users;
 
 /// Longest user id, in bytes.
 pub const USER_BYTES_MAX: usize = 128;
-/// Most users in one channel.
+/// Most users in the list of one channel.
 pub const USERS_MAX: usize = 10_000;
 /// Most bytes of information about a user.
 pub const INFO_BYTES_MAX: usize = 2_048;
+
+/// How many members the list of a channel has, and what happens to further ones.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Places {
+    /// Users, or connections where [each is listed](crate::channel::ChannelKind::lists_connections).
+    /// `None`: [`USERS_MAX`].
+    pub most: Option<u32>,
+    /// Whether further members are counted. Otherwise they are refused.
+    pub counts_rest: bool,
+}
+
+impl Places {
+    /// For members that are never listed.
+    pub const NONE: Self = Self {
+        most: Some(0),
+        counts_rest: true,
+    };
+}
+
+/// How a member belongs to its channel.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MemberKind {
+    /// It is in the roster.
+    Listed,
+    /// Only its gateway knows it. It neither causes nor receives joins and leaves.
+    Counted,
+}
+
+/// Whether a counted member takes a place in the list when one is free.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Promotion {
+    /// It does.
+    Possible,
+    /// It stays counted, because its client could not learn the changes that it has missed.
+    Never,
+}
 
 /// A user on one connection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,7 +69,7 @@ pub struct Member {
 }
 
 /// A user, as the other members of a channel see it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct User {
     /// The id that the application gave to the user.
     pub id: Arc<str>,
@@ -42,8 +79,8 @@ pub struct User {
 }
 
 /// A change of a roster, as an entry in the channel's sequence.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(from = "EncodedChange")]
 pub enum Change {
     /// A member has joined.
     Came {
@@ -60,10 +97,97 @@ pub enum Change {
         user: Arc<str>,
         /// Whether this was the user's last connection in the channel.
         is_last: bool,
-        /// What the member has joined with, where [each has its own](crate::channel::ChannelKind::lists_connections).
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        info: Option<Arc<str>>,
+        /// In a box, so that all publications stay small.
+        infos: Option<Box<Infos>>,
     },
+}
+
+/// The infos in a leave.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Infos {
+    /// Format 2: what the member has joined with.
+    pub own: Option<Arc<str>>,
+    /// Format 4: the user as the list has it from now on, if it had that info and stays.
+    pub remaining: Option<User>,
+}
+
+impl Infos {
+    /// `None`: it has nothing.
+    pub fn boxed(self) -> Option<Box<Self>> {
+        (self != Self::default()).then(|| Box::new(self))
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum EncodedChange {
+    Came {
+        member: Member,
+        is_first: bool,
+    },
+    Went {
+        connection: ConnectionId,
+        user: Arc<str>,
+        is_last: bool,
+        #[serde(default)]
+        info: Option<Arc<str>>,
+        #[serde(default)]
+        remaining: Option<User>,
+    },
+}
+
+impl From<EncodedChange> for Change {
+    fn from(change: EncodedChange) -> Self {
+        match change {
+            EncodedChange::Came { member, is_first } => Self::Came { member, is_first },
+            EncodedChange::Went {
+                connection,
+                user,
+                is_last,
+                info: own,
+                remaining,
+            } => Self::Went {
+                connection,
+                user,
+                is_last,
+                infos: Infos { own, remaining }.boxed(),
+            },
+        }
+    }
+}
+
+/// Fields are encoded by position, so only trailing ones can be omitted.
+impl Serialize for Change {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        match self {
+            Self::Came { member, is_first } => {
+                let mut fields = to.serialize_struct_variant("Change", 0, "came", 2)?;
+                fields.serialize_field("member", member)?;
+                fields.serialize_field("is_first", is_first)?;
+                fields.end()
+            }
+            Self::Went {
+                connection,
+                user,
+                is_last,
+                ..
+            } => {
+                let (info, remaining) = (self.info(), self.remaining());
+                let further = remaining.map_or(info.is_some().into(), |_| 2);
+                let mut fields = to.serialize_struct_variant("Change", 1, "went", 3 + further)?;
+                fields.serialize_field("connection", connection)?;
+                fields.serialize_field("user", user)?;
+                fields.serialize_field("is_last", is_last)?;
+                if further > 0 {
+                    fields.serialize_field("info", &info)?;
+                }
+                if further > 1 {
+                    fields.serialize_field("remaining", &remaining)?;
+                }
+                fields.end()
+            }
+        }
+    }
 }
 
 impl Change {
@@ -85,7 +209,8 @@ impl Change {
 
     /// Size, for the byte limits of histories and logs.
     pub fn bytes(&self) -> usize {
-        size_of::<Self>() + self.user().len() + self.info().map_or(0, str::len)
+        let remaining = self.remaining().map_or(0, User::bytes);
+        size_of::<Self>() + self.user().len() + self.info().map_or(0, str::len) + remaining
     }
 
     /// Whether the set of users changes, and not only their connections.
@@ -100,7 +225,15 @@ impl Change {
     pub fn info(&self) -> Option<&str> {
         match self {
             Self::Came { member, .. } => member.user.info.as_deref(),
-            Self::Went { info, .. } => info.as_deref(),
+            Self::Went { infos, .. } => infos.as_ref()?.own.as_deref(),
+        }
+    }
+
+    /// See [`Infos::remaining`].
+    pub fn remaining(&self) -> Option<&User> {
+        match self {
+            Self::Came { .. } => None,
+            Self::Went { infos, .. } => infos.as_ref()?.remaining.as_ref(),
         }
     }
 }
@@ -114,7 +247,7 @@ pub struct MembersPage {
     /// therefore no members.
     pub position: Option<Position>,
     /// The first members after the connection that the query named, in order of their
-    /// connections. Each has the information that the first connection of its user gave.
+    /// connections.
     pub members: Vec<Member>,
     /// Number of members in the channel.
     pub count: u32,
@@ -170,7 +303,7 @@ mod tests {
             },
             user: user.into(),
             is_last,
-            info: None,
+            infos: None,
         }
     }
 
@@ -181,11 +314,7 @@ mod tests {
         assert!(!users.apply(&came(2, "a", "2")));
         assert!(!users.apply(&went(1, "a", false)));
         let info = users.iter().next().and_then(|user| user.info.clone());
-        assert_eq!(
-            info.as_deref(),
-            Some("1"),
-            "the information of its first connection"
-        );
+        assert_eq!(info.as_deref(), Some("2"));
         assert!(users.apply(&went(2, "a", true)));
         assert!(!users.apply(&went(2, "a", true)), "once");
         assert!(users.is_empty());

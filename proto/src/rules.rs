@@ -16,6 +16,9 @@ pub struct ChannelRules<'a> {
     /// What its members learn about each other. `None`: subscribers are no members, or they are
     /// the connections of one user ([`Self::is_of_user`]).
     pub presence: Option<Presence>,
+    /// Whether its namespace has `presence = "count"`. Outside `presence-` names the list stays, and
+    /// nobody is refused when it is full.
+    pub counts_members: bool,
     /// Whether new subscribers receive the last message of a backend.
     pub is_cache: bool,
     /// Where its publications come from.
@@ -75,6 +78,7 @@ impl Namespaces {
         ChannelRules {
             access,
             presence: (access == ChannelKind::Presence).then_some(presence),
+            counts_members: presence == Presence::Count,
             is_cache: key.channel.is_cache(),
             source,
             history: namespace.map_or(&self.rest, |namespace| &namespace.history),

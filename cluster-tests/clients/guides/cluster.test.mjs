@@ -8,7 +8,7 @@ import { app, dial, gateways, unless, withoutBrowser } from "../support.mjs";
 import { GUIDES, follow } from "./code.mjs";
 import { reader, shows, submit } from "./reader.mjs";
 
-unless(withoutBrowser || withoutKiller)("no message or member is lost when a gateway and the room's owners die", async (t) => {
+unless(withoutBrowser || withoutKiller)("no message or member is lost when a gateway and the room's owner die", async (t) => {
   let ofBob = gateways[1];
   const balancer = createServer((near) => pipeline(near, dial(ofBob)[0], near, () => {}));
   await once(balancer.listen(0, "127.0.0.1"), "listening");
@@ -44,9 +44,7 @@ unless(withoutBrowser || withoutKiller)("no message or member is lost when a gat
   ofBob = gateways[0];
   await talk("after the gateway");
 
-  await kill("owner/private-room.lobby");
+  await kill("owner/presence-room.lobby");
   await talk("after the owner");
-  await kill("owner/presence-people.lobby");
-  await talk("after the owner of the members");
   await shows(await me.logIn(site, "cy"), "#messages li", ...said.slice(-50));
 });

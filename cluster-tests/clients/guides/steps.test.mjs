@@ -93,7 +93,7 @@ unless(withoutOwnServer)(`the guides with ${program}`, async (t) => {
     await logIn("bob", "You are banned.");
     await me.stop("dunlin", "SIGKILL");
     await me.restart();
-    assert.equal(await statusOfRead(token, "private-room.lobby"), 403);
+    assert.equal(await statusOfRead(token, "presence-room.lobby"), 403);
     assert.match(await tryIt("bans"), /blocked/i);
     site = await me.backend(program);
     await shows(await logIn("bob"), "#messages li", ...said, "admin: later");

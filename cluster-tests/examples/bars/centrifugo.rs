@@ -50,6 +50,17 @@ pub(crate) fn config(
     config
 }
 
+/// Makes a configuration match `room.toml`.
+pub(crate) fn allow_rooms(config: &mut Value) {
+    config["channel"]["without_namespace"] = json!({
+        "presence": true,
+        "force_recovery": true,
+        "allow_publish_for_subscriber": true,
+        "allow_presence_for_subscriber": true,
+        "allow_history_for_subscriber": true,
+    });
+}
+
 /// A running server, which ends when this is dropped.
 pub(crate) struct Centrifugo {
     pub(crate) address: String,

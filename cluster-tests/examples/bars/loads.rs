@@ -13,6 +13,7 @@ use cluster_tests::{crowd, eventually, lasts, pace};
 use futures_util::future::try_join_all;
 use serde_json::{Value, json};
 
+use crate::room::Event;
 use crate::servers::Servers;
 use crate::split;
 use crate::variant::{Program, Shape};
@@ -31,6 +32,7 @@ pub(crate) enum Load {
     Split(usize, usize),
     /// The arguments of `dunlin bench publish`, which takes the place of a gateway.
     OverBus(String),
+    Room(Event),
 }
 
 impl fmt::Display for Load {
@@ -44,6 +46,7 @@ impl fmt::Display for Load {
                 format!("{clients} clients of one channel")
             }
             Self::OverBus(arguments) => format!("dunlin bench {arguments} --bus"),
+            Self::Room(event) => format!("{} viewers; {:?}", event.viewers, event.faults),
         })
     }
 }
@@ -67,6 +70,7 @@ impl Load {
             Self::Http2(clients, seconds) => crate::http2::run(servers, *clients, *seconds).await,
             Self::Split(clients, seconds) => split::followers(servers, *clients, *seconds).await,
             Self::OverBus(arguments) => split::over_bus(servers, arguments).await,
+            Self::Room(event) => event.play(servers).await,
         }
     }
 }

@@ -8,6 +8,7 @@ mod centrifugo;
 mod http2;
 mod loads;
 mod performance;
+mod room;
 mod rows;
 mod servers;
 mod small_channels;
@@ -90,7 +91,7 @@ impl Arguments {
     fn runs(&self) -> usize {
         self.runs.unwrap_or(match self.set {
             _ if self.compare => 5,
-            Set::Delivery | Set::Durable | Set::Http2 => 1,
+            Set::Delivery | Set::Durable | Set::Http2 | Set::Room => 1,
             Set::Performance | Set::Split => 3,
             Set::Wss
             | Set::Centrifuge

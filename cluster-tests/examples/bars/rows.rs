@@ -53,6 +53,8 @@ pub(crate) enum Set {
     Split,
     /// Deliveries with and without two scrapes of the metrics in a second
     Scrapes,
+    /// One room with up to 100,000 viewers, whose servers fail
+    Room,
     /// The tables of docs/performance.md
     Performance,
 }
@@ -76,6 +78,7 @@ impl Set {
             Self::History => history(clients.unwrap_or(10_000)),
             Self::Split => crate::split::rows(clients.unwrap_or(4_000), time(10)),
             Self::Scrapes => vec![scrapes(clients.unwrap_or(100), time(10))],
+            Self::Room => crate::room::rows(clients, time(60)),
             Self::Performance => crate::performance::rows(clients.unwrap_or(4_000), time(3)),
         }
     }

@@ -13,13 +13,14 @@ use cluster_tests::usage::Usage;
 use tokio::process::Command;
 
 use crate::centrifugo::{self, Centrifugo};
+use crate::room;
 use crate::variant::{Program, Shape, Variant};
 
 /// Running servers, which end when this is dropped. Only one kind of them exists.
 pub(crate) struct Servers {
     pub(crate) single: Option<Dev>,
     pub(crate) cluster: Option<Cluster>,
-    centrifugos: Vec<Centrifugo>,
+    pub(crate) centrifugos: Vec<Centrifugo>,
     /// The primary comes first.
     redis: Vec<Service>,
     pub(crate) variant: Variant,
@@ -105,7 +106,10 @@ impl Servers {
             self.redis.push(replica);
         }
         let tls = self.variant.has_tls.then_some(&self.certificate);
-        let config = centrifugo::config(self.has_apps(), tls, self.redis.first());
+        let mut config = centrifugo::config(self.has_apps(), tls, self.redis.first());
+        if self.config == room::CONFIG {
+            centrifugo::allow_rooms(&mut config);
+        }
         for _ in 0..self.variant.shape.gateways() {
             let server = Centrifugo::start(program, config.clone()).await?;
             self.centrifugos.push(server);

@@ -170,6 +170,8 @@ pub enum Case {
     GatewayDrained,
     /// The app of connected clients has begun to count them.
     AppBeganToCount,
+    /// A member has got no place in a list.
+    MemberBeyondList,
     Compaction,
 
     // Service and status.
@@ -207,7 +209,7 @@ pub enum Case {
     ExcusedMovingShard,
     /// A gap for publications that were cleared.
     ExcusedCleared,
-    /// A client has a gap without a message, because a join or leave expired before its gateway had it.
+    /// Before format 4, a client has a gap without a message, because a join or leave expired before its gateway had it.
     ExcusedExpiredJoin,
     /// A deposed leader has planned to give up a shard whose row has changed since.
     ExcusedOutdatedPlan,

@@ -38,7 +38,8 @@ pub enum Feature {
     ShortPeriods,
     /// Shards wait only five seconds for a node that may return with their copies.
     ShortDiskWait,
-    /// A call of a core visits two channels, a window has four joins, and a message of the bus 16 KiB.
+    /// A call of a core visits two channels, a window has four joins, and a message of the bus 16 KiB. In
+    /// format 4, a history keeps few joins, and a list has few places.
     SmallLimits,
     /// The backend of a second app revokes tokens and blocks users.
     Revocation,

@@ -553,6 +553,7 @@ impl Gateway {
                     serving.windows.see(self.mistake, &key, &step);
                     serving.step(now, key, step, out);
                 }
+                Effect::ListExceeded(_) => {}
                 Effect::Probes(record) => serving.vitals.probes = record,
                 // The simulation does not count deliveries.
                 Effect::Counts(..)

@@ -77,6 +77,8 @@ pub struct Setup {
     pub has_strangers: bool,
     /// Whether nodes may have different namespaces.
     pub tables_differ: bool,
+    /// The places in the lists of members, if they are few.
+    pub listed_max: Option<u32>,
 }
 
 /// The result of a run.

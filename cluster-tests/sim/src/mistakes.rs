@@ -720,6 +720,7 @@ impl Windows {
             worker,
             cursor,
             resumption: Resumption::Whole(missed),
+            changes_after: proto::position::Offset::ZERO,
         };
         to.push(Input::Step(key.clone(), resumed));
         follows(key, None)

@@ -172,6 +172,7 @@ impl Node {
             news,
             setup:
                 Setup {
+                    listed_max: _,
                     features,
                     namespaces,
                     mistake,

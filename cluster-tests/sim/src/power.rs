@@ -226,6 +226,7 @@ impl World {
                 is_counted: false,
                 bytes_max: None,
                 is_signed: false,
+                counted: 0,
             };
             self.request(&mut server, shard, Request::Join(join))?;
         }

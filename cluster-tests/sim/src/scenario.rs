@@ -93,6 +93,18 @@ pub struct Path {
 }
 
 impl Scenario {
+    /// How many joins and leaves a history keeps, in a world with small limits.
+    pub fn uncounted_max(&self) -> Option<u32> {
+        let is_small = self.features.has(Feature::SmallLimits) && self.format >= Format::Four;
+        is_small.then_some((self.seed % 6) as u32)
+    }
+
+    /// The places in the lists of such a world. The checks do not follow Centrifuge clients into a list.
+    pub fn listed_max(&self) -> Option<u32> {
+        let is_small = self.uncounted_max().is_some() && !self.features.has(Feature::Centrifuge);
+        is_small.then_some((self.seed / 6 % 6) as u32)
+    }
+
     /// The nodes that can own shards.
     pub fn owners(&self) -> Range<u8> {
         0..self.nodes - self.witnesses

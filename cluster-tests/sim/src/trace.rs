@@ -119,6 +119,9 @@ pub struct Entry {
 /// All facts in order.
 #[derive(Debug, Default)]
 pub struct Trace {
+    /// The members that wait for their welcome, and those that have got no place in a list.
+    entering: HashSet<(Connection, Channel)>,
+    beyond_list: HashSet<(Connection, Channel)>,
     /// The entries.
     pub entries: Vec<Entry>,
     /// The shard of each channel.
@@ -262,8 +265,56 @@ impl Trace {
         true
     }
 
-    /// A member of a channel that only counts its members is a subscriber, without a position.
-    fn without_members(&self, fact: Fact) -> Fact {
+    /// A client that has entered a channel gets no place in its list.
+    pub fn add_counted(&mut self, connection: Connection, channel: Channel) {
+        if self.entering.remove(&(connection, channel)) {
+            self.add(Fact::Exits {
+                connection,
+                channel,
+            });
+            self.beyond_list.insert((connection, channel));
+            self.add(Fact::Subscribed {
+                connection,
+                channel,
+                cursor: None,
+            });
+            self.add(Fact::Reached(Case::MemberBeyondList));
+        }
+    }
+
+    /// Whether a member is only counted.
+    pub fn is_counted(&self, connection: Connection, channel: Channel) -> bool {
+        self.rules.of(channel).counts_members || self.beyond_list.contains(&(connection, channel))
+    }
+
+    /// A member that is only counted is a subscriber, without a position.
+    fn without_members(&mut self, fact: Fact) -> Fact {
+        let is_beyond_list = match fact {
+            Fact::Enters {
+                connection,
+                channel,
+                ..
+            } if !self.rules.of(channel).counts_members => {
+                self.entering.insert((connection, channel));
+                false
+            }
+            Fact::Entered {
+                connection,
+                channel,
+                ..
+            } => {
+                self.entering.remove(&(connection, channel));
+                self.beyond_list.contains(&(connection, channel))
+            }
+            Fact::Exits {
+                connection,
+                channel,
+            } => {
+                self.entering.remove(&(connection, channel));
+                self.beyond_list.remove(&(connection, channel))
+            }
+            _ => false,
+        };
         match fact {
             Fact::Enters {
                 connection,
@@ -278,7 +329,7 @@ impl Trace {
                 connection,
                 channel,
                 ..
-            } if self.rules.of(channel).counts_members => {
+            } if is_beyond_list || self.rules.of(channel).counts_members => {
                 let position = Position {
                     epoch: Epoch(0),
                     offset: Offset::ZERO,
@@ -292,7 +343,7 @@ impl Trace {
             Fact::Exits {
                 connection,
                 channel,
-            } if self.rules.of(channel).counts_members => Fact::Unsubscribed {
+            } if is_beyond_list || self.rules.of(channel).counts_members => Fact::Unsubscribed {
                 connection,
                 channel,
             },

@@ -94,6 +94,11 @@ pub struct Worker {
     ticked_at: Timestamp,
 }
 
+fn with_list(mut app: App, listed_max: Option<u32>) -> Arc<App> {
+    app.bounds.listed_max = listed_max;
+    Arc::new(app)
+}
+
 impl Worker {
     /// A worker without connections.
     pub fn new(
@@ -120,8 +125,8 @@ impl Worker {
         Self {
             id,
             core: worker::Worker::new(id, config, now),
-            app: Arc::new(client::app(counts)),
-            protected_app: Arc::new(client::protected_app(counts)),
+            app: with_list(client::app(counts), setup.listed_max),
+            protected_app: with_list(client::protected_app(counts), setup.listed_max),
             book: Arc::clone(book),
             mistake,
             queries: Vec::new(),
@@ -316,6 +321,26 @@ impl Worker {
         now.since(self.ticked_at) >= TICK || self.is_leaving || !self.operations.is_empty()
     }
 
+    /// A client cannot tell that it is beyond a list, so its welcome tells the trace.
+    fn note_counted(&self, input: &Input, trace: &mut Trace) {
+        if let Input::Step(
+            key,
+            gateway_core::step::Step::Welcome {
+                place,
+                count: Some(_),
+                ..
+            },
+        ) = input
+            && self.app.bounds.listed_max.is_some()
+            && let Some(client) = self.clients.iter().find(|it| it.index == place.index)
+        {
+            trace.add_counted(
+                client.connection,
+                crate::workload::channel_number(key.channel.as_str()),
+            );
+        }
+    }
+
     /// Takes inputs and delivers some publications. Returns whether more is to be done.
     pub fn run(&mut self, now: Timestamp, slices: usize, trace: &mut Trace) -> bool {
         self.operate(now, trace);
@@ -330,6 +355,7 @@ impl Worker {
             let Some(input) = self.inputs.pop_front() else {
                 break;
             };
+            self.note_counted(&input, trace);
             self.core.handle(now, input, &mut self.effects);
         }
         for _ in 0..slices {
@@ -441,7 +467,7 @@ impl Worker {
         }
         let question = lookup.question.get::<questions::Question>();
         match question.map(|question| (question, &question.ask)) {
-            Some((_, questions::Ask::Presence(authorization))) => {
+            Some((_, questions::Ask::Presence(authorization, _))) => {
                 let key = authorization.key().clone();
                 let query = Query::Presence(self.id, lookup, key);
                 self.queries.push((now, query));

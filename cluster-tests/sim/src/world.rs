@@ -409,6 +409,7 @@ impl World {
                 features: scenario.features,
                 namespaces: Arc::new(mistakes::rules(scenario).namespaces()),
                 mistake: scenario.mistake,
+                listed_max: scenario.listed_max(),
                 has_strangers: scenario.replaces.is_some(),
                 tables_differ: scenario.tables != crate::rules::Tables::Equal,
             },

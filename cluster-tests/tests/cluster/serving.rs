@@ -182,11 +182,9 @@ async fn a_publication_goes_only_to_its_owner_and_to_gateways_with_subscribers()
     let before = bus_messages::at_rest(&cluster).await;
 
     // Followed only at the gateway that publishes. The other one receives nothing.
-    for number in 0..COUNT - 1 {
+    for number in 0..COUNT {
         by_first.publish(&channels[0], &number.to_string()).await?;
     }
-    by_first.publish(&channels[0], END).await?;
-    assert_eq!(follower.received().await?[&channels[0]].len(), COUNT - 1);
     let count = COUNT as f64;
     let owner = owner_of(&channels[0]).await?;
     let mut expected: BTreeMap<String, f64> = BTreeMap::new();
@@ -200,17 +198,9 @@ async fn a_publication_goes_only_to_its_owner_and_to_gateways_with_subscribers()
     ] {
         expected.insert(what, count);
     }
-    let mut seen = bus_messages::since(&cluster, &before).await;
-    // The follower has disconnected. Its gateway may leave the channel meanwhile, which
-    // causes no reply.
-    let left = seen["g1 published request"] - count;
-    assert!((0.0..=1.0).contains(&left), "{seen:?}");
-    for (what, number) in &mut seen {
-        if what.contains("request") {
-            *number -= left;
-        }
-    }
-    assert_eq!(seen, expected);
+    assert_eq!(bus_messages::since(&cluster, &before).await, expected);
+    by_first.publish(&channels[0], END).await?;
+    assert_eq!(follower.received().await?[&channels[0]].len(), COUNT);
 
     // No gateway follows the channel: one request and one reply.
     eventually("the gateway has left the channel", async || {

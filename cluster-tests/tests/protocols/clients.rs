@@ -301,13 +301,32 @@ async fn the_dashboard_of_dunlin_dev() -> Result<()> {
 
 #[tokio::test]
 async fn the_guides_app_while_gateway_and_owner_are_killed() -> Result<()> {
-    while_processes_are_killed("guides/cluster.test.mjs").await
+    let apps = APPS.replacen(
+        "[[apps]]",
+        "[[apps]]\ntransient_events = [\"client-message\"]",
+        1,
+    );
+    with_killer("guides/cluster.test.mjs", &apps).await
+}
+
+#[tokio::test]
+async fn a_live_event_while_a_gateway_and_the_owner_die() -> Result<()> {
+    let apps = include_str!("../../examples/bars/room.toml");
+    with_killer(
+        "room.test.mjs",
+        &apps.replace("listed_max = 500", "listed_max = 5"),
+    )
+    .await
 }
 
 /// Runs a test file that can kill processes of its cluster.
 pub(crate) async fn while_processes_are_killed(file: &str) -> Result<()> {
+    with_killer(file, APPS).await
+}
+
+async fn with_killer(file: &str, apps: &str) -> Result<()> {
     let mut cluster = Cluster::start().await?;
-    cluster.add_gateways_of(APPS, &["c1", "c2"]).await?;
+    cluster.add_gateways_of(apps, &["c1", "c2"]).await?;
     let urls = ["c1", "c2"].map(|name| cluster.gateway(name).url());
     let killer = TcpListener::bind("127.0.0.1:0").await?;
     let places = [

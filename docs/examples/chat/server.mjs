@@ -35,8 +35,8 @@ app.post("/api/token", (_, response) => {
   const { user } = response.locals;
   const claims = {
     sub: user,
-    subscribe: [`private-user.${user}`, "private-room.*", "presence-people.*"],
-    client_events: ["presence-people.*"],
+    subscribe: [`private-user.${user}`, "presence-room.*"],
+    client_events: ["presence-room.*"],
   };
   response.json(jwt.sign(claims, appSecret, { keyid: appKey, expiresIn: "10m" }));
 });
@@ -88,7 +88,7 @@ app.post("/api/notifications", (_, response) => {
 app.post("/api/say", async (request, response) => {
   const text = request.body?.text;
   if (typeof text !== "string" || !text || text.length > 2000) return response.sendStatus(400);
-  response.json(await publish("private-room.lobby", { user: response.locals.user, text }));
+  response.json(await publish("presence-room.lobby", { user: response.locals.user, text }));
 });
 
 app.post("/api/ban", async (request, response) => {

@@ -57,8 +57,8 @@ def token() -> Response:
         "sub": user,
         "iat": now,
         "exp": now + 600,
-        "subscribe": [f"private-user.{user}", "private-room.*", "presence-people.*"],
-        "client_events": ["presence-people.*"],
+        "subscribe": [f"private-user.{user}", "presence-room.*"],
+        "client_events": ["presence-room.*"],
     }
     return jsonify(jwt.encode(claims, APP_SECRET, "HS256", headers={"kid": APP_KEY}))
 
@@ -103,7 +103,7 @@ def own_notifications() -> Response:
 @app.post("/api/say")
 def say() -> Response:
     message = {"user": current_user(), "text": field("text", ".{1,2000}")}
-    return jsonify(publish("private-room.lobby", message))
+    return jsonify(publish("presence-room.lobby", message))
 
 
 @app.post("/api/ban")

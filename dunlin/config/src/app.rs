@@ -97,15 +97,29 @@ pub struct AppConfig {
     /// Maximum events in a batch, 1 to 10.
     #[serde(deserialize_with = "written::count", default = "batch_events_default")]
     pub(crate) batch_events_max: usize,
-    /// Maximum users in a presence channel, 1 to 10000. Larger channels need a namespace with `presence = "count"`.
+    /// Below 10000: the capacity of a presence channel, from 1 user on. Further users are refused. To count them instead, use `listed_max`.
     #[serde(deserialize_with = "written::count", default = "users_default")]
     pub(crate) users_max: u32,
+    /// Maximum users in the member list of a channel, 0 to 10000; by default 10000. Further members receive all messages, but are only counted. If it is set, event streams may follow presence channels as counted members.
+    #[serde(
+        deserialize_with = "written::optional_count",
+        default,
+        skip_serializing_if = "Option::is_none"
+    )]
+    listed_max: Option<u32>,
     /// Maximum bytes of a user's `user_info`, 0 to 2048.
     #[serde(deserialize_with = "written::bytes", default = "user_info_default")]
     pub(crate) user_info_bytes_max: usize,
     /// Whether clients may send client events (`client-…`) in private and presence channels that they are subscribed to, except encrypted channels. Centrifuge clients need it to publish there. Apps of `--app` have `--client-events`; `dunlin dev` enables them for apps that are not in the file.
     #[serde(deserialize_with = "written::boolean", default)]
     pub client_events: bool,
+    /// Patterns for the names of client events that no history keeps, such as `["client-typing*"]`. The event of a Centrifuge client is `client-message`.
+    #[serde(
+        deserialize_with = "written::list",
+        default,
+        skip_serializing_if = "Vec::is_empty"
+    )]
+    transient_events: Vec<String>,
     /// Whether to count subscribers. Clients then receive `pusher:subscription_count` events, and backends can request the count with `info`.
     #[serde(deserialize_with = "written::boolean", default)]
     pub(crate) subscription_count: bool,
@@ -167,6 +181,11 @@ enum ConnectionsScope {
     Cluster,
 }
 
+fn may_match_client_event(pattern: &str) -> bool {
+    let start = pattern.split_once('*').map(|(start, _)| start);
+    pattern.starts_with("client-") || start.is_some_and(|start| "client-".starts_with(start))
+}
+
 impl AppConfig {
     pub(super) fn new(id: &str, key: &str, secret: Secret) -> Result<Self, Failure> {
         Ok(Self {
@@ -195,6 +214,8 @@ impl AppConfig {
             event_channels_max: event_channels_default(),
             batch_events_max: batch_events_default(),
             users_max: users_default(),
+            listed_max: None,
+            transient_events: Vec::new(),
             user_info_bytes_max: user_info_default(),
             client_events: false,
             subscription_count: false,
@@ -252,6 +273,20 @@ impl AppConfig {
         if let Some((name, least, most)) = self.out_of_bounds() {
             return Err((name.into(), format!("{name}: expected {least} to {most}")));
         }
+        if self.listed_max.is_some() && self.users_max < users_default() {
+            let message = "listed_max: it excludes users_max, which refuses further members instead of counting them; remove one of the two";
+            return Err(("listed_max".into(), message.into()));
+        }
+        if let Some(odd) = self
+            .transient_events
+            .iter()
+            .find(|it| !may_match_client_event(it))
+        {
+            let message = format!(
+                "transient_events: {odd:?} matches no client event, because their names begin with client-"
+            );
+            return Err(("transient_events".into(), message));
+        }
         if let Some(centrifuge) = self.table() {
             centrifuge.settings()?;
             centrifuge.check_apart_from(&self.secret)?;
@@ -301,7 +336,11 @@ impl AppConfig {
             });
         let issuers = (!self.issuers.is_empty()).then_some("issuers");
         let of_second = issuers.or(self.centrifuge.as_ref().map(|_| "centrifuge"));
-        (of_third.map(|key| (Format::Three, key))).or(of_second.map(|key| (Format::Two, key)))
+        let of_fourth = (self.listed_max.map(|_| "listed_max"))
+            .or((!self.transient_events.is_empty()).then_some("transient_events"));
+        (of_fourth.map(|key| (Format::Four, key)))
+            .or(of_third.map(|key| (Format::Three, key)))
+            .or(of_second.map(|key| (Format::Two, key)))
     }
 
     /// Allows client events, and makes the app note what production would refuse.
@@ -379,6 +418,12 @@ impl AppConfig {
             ),
             ("users_max", self.users_max as usize, 1, USERS_MAX),
             (
+                "listed_max",
+                self.listed_max.unwrap_or(0) as usize,
+                0,
+                USERS_MAX,
+            ),
+            (
                 "revocable_for_s",
                 self.revocable_for_s as usize,
                 0,
@@ -426,9 +471,11 @@ impl AppConfig {
             event_channels_max: self.event_channels_max,
             batch_events_max: self.batch_events_max,
             users_max: (self.users_max < users_default()).then_some(self.users_max),
+            listed_max: self.listed_max,
             user_info_bytes_max: self.user_info_bytes_max,
         };
         app.client_events = self.client_events;
+        app.transient_events.clone_from(&self.transient_events);
         app.subscription_count = self.subscription_count;
         app.members_are_users = self.members_are_users;
         app.client_event_rate = rate(self.client_events_per_s);

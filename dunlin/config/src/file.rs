@@ -179,7 +179,7 @@ pub(crate) struct NamespaceConfig {
     #[serde(deserialize_with = "written::word", default)]
     pub slow: SlowConfig,
     /// What members of a presence channel learn about each other: `list` sends the list of all members and each
-    /// change, for up to `users_max` users; `count` sends the number of connections and up to 99 other members, for
+    /// change, for up to `listed_max` users, and counts further ones; `count` sends the number of connections and up to 99 other members, for
     /// any number of users. After a change, the members connect again.
     #[serde(deserialize_with = "written::word", default)]
     pub(crate) presence: PresenceConfig,

@@ -23,6 +23,7 @@ mod process;
 mod publish;
 mod reconnect;
 mod report;
+mod room;
 mod saturation;
 mod setup;
 mod slow;
@@ -73,6 +74,12 @@ enum Scenario {
     ///
     /// It needs `--url` and a Centrifuge `--protocol`, and publishes nothing.
     Churn(churn::Options),
+    /// Measure a live event in one channel with presence: what viewers miss, and whether they are counted.
+    ///
+    /// It needs `--url`, a Centrifuge `--protocol`, and Centrifugo or an app with `[apps.centrifuge]`,
+    /// whose secret for tokens is `--centrifuge-secret`. Clients reconnect and recover like those of
+    /// centrifuge-js, so servers can be stopped during the event.
+    Room(Box<room::Options>),
     /// Measure reconnects after all connections were dropped at once.
     Storm(storm::Options),
     /// Measure reconnects of Centrifuge clients that recover what they have missed.
@@ -92,6 +99,9 @@ enum Scenario {
     /// The process of a crowd of subscribers.
     #[command(hide = true)]
     Subscribers(subscribers::Options),
+    /// The process of some clients of a room.
+    #[command(hide = true)]
+    Audience(room::audience::Options),
     /// The receiving process of the floor measurement.
     #[command(hide = true)]
     Sink(floor::SinkOptions),
@@ -109,6 +119,7 @@ pub fn run(options: &Options, is_optimised: bool) -> Result<(), Failure> {
         Some(Scenario::Victim(options)) => victim::run(options)?,
         Some(Scenario::Idle(options)) => idle::run(options)?,
         Some(Scenario::Churn(options)) => churn::run(options)?,
+        Some(Scenario::Room(options)) => room::run(options)?,
         Some(Scenario::Storm(options)) => storm::run(options)?,
         Some(Scenario::Recover(options)) => reconnect::recover(options)?,
         Some(Scenario::Private(options)) => reconnect::private(options)?,
@@ -122,6 +133,7 @@ pub fn run(options: &Options, is_optimised: bool) -> Result<(), Failure> {
             return Ok(());
         }
         Some(Scenario::Subscribers(options)) => return subscribers::run(options),
+        Some(Scenario::Audience(options)) => return room::audience::run(options),
         Some(Scenario::Sink(options)) => return floor::sink(options),
         None => return Err(Exit::Usage.because("expected a scenario, or --compare A.json B.json")),
     };

@@ -30,10 +30,12 @@ use crate::token::Grant;
 use crate::uplink;
 use crate::uplink::Order;
 pub use actions::{
-    Action, Basis, Choices, Manage, Publish, ReadHistory, ReadMembers, SendEvent, Subscribe,
+    Action, Basis, Choices, CountMembers, Manage, Publish, ReadHistory, ReadMembers, SendEvent,
+    Subscribe,
 };
 pub use policy::{
-    check_info, has_members, is_listed, needs_no_credential, options, plain_kind, subscriptions_max,
+    admits_streams, check_info, has_members, is_listed, needs_no_credential, options, plain_kind,
+    subscriptions_max,
 };
 pub use rule::Rule;
 

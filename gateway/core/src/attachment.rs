@@ -19,8 +19,8 @@ use std::sync::Arc;
 use proto::id::ConnectionId;
 use proto::message::{Joined, MissedPublications, Since};
 use proto::position::{Epoch, Gap, GapReason, Offset, Position};
-use proto::presence::User;
-use proto::publication::Publication;
+use proto::presence::{User, Users};
+use proto::publication::{Body, Publication};
 use proto::time::Timestamp;
 
 use crate::branches::{self, Excerpt};
@@ -39,6 +39,7 @@ mod cache;
 mod counting;
 mod followers;
 mod join;
+mod numbers;
 mod presence;
 mod reorder;
 mod resuming;
@@ -57,7 +58,7 @@ pub(crate) struct Attachment {
     resumers: Resumers,
     /// `None`: no client of this gateway has been a member or has watched the members.
     presence: Option<Box<Presence>>,
-    /// `None`: subscribers are not counted.
+    /// `None`: the owner has the number of workers, from the last join.
     counting: Option<Box<Counting>>,
     /// When to leave the channel if no worker follows it by then.
     pub(crate) leave_at: Option<Timestamp>,
@@ -133,6 +134,9 @@ impl Attachment {
         self.unfollow(worker);
         self.leave_at = None;
         self.stream.followers.insert(worker, follow);
+        if let Some(counting) = &mut self.counting {
+            counting.set(worker, 1, false);
+        }
         self.confirm_followers(steps);
         self.update_members(steps);
         // One join serves both the follow and the cursor.
@@ -169,6 +173,10 @@ impl Attachment {
     /// current position.
     pub(crate) fn detach(&mut self) -> Ask {
         self.stream.detach();
+        // A new owner says nothing if the channel is within its list.
+        if let Some(counting) = self.counting.as_mut().filter(|it| it.counted == 0) {
+            counting.overflow = None;
+        }
         self.join.replace()
     }
 
@@ -249,7 +257,7 @@ impl Attachment {
     }
 
     /// The owner has answered the join. The publications in the answer must be
-    /// [contiguous](branches::is_contiguous).
+    /// [in order](branches::is_in_order).
     pub(crate) fn joined(&mut self, now: Timestamp, joined: Joined, steps: &mut Vec<Step>) -> Ask {
         let since = self.asked_since();
         self.stream.doubt_window(false);
@@ -260,6 +268,7 @@ impl Attachment {
             ..
         } = joined;
         let kept = cached.map(|cached| cache::from_owner(now, head.epoch, cached));
+        let mut has_holes = false;
         match (&missed, self.position()) {
             // The gateway had no position, so it has missed nothing.
             (missed, None) => self.stream.begin(head, kept, missed, steps),
@@ -272,7 +281,15 @@ impl Attachment {
                 let excerpt = Excerpt::new(since, head.epoch, publications);
                 let next = excerpt.after(position);
                 let positions = branches::positions(position.epoch, head.epoch, next);
-                for (publication, position) in next.iter().zip(positions) {
+                let whole = match since {
+                    Since::Cursor(_) => branches::whole_after(position.offset, next),
+                    Since::Delivered(_) | Since::Now => next.len(),
+                };
+                has_holes = whole < next.len();
+                for (publication, position) in next[..whole].iter().zip(positions) {
+                    if publication.body == Body::Blank {
+                        self.pass_blank(steps);
+                    }
                     self.deliver(now, position.epoch, Arc::clone(publication), steps);
                 }
             }
@@ -289,9 +306,10 @@ impl Attachment {
         self.resumers.answer_from_window(&self.stream, steps);
 
         let is_behind = self.position().is_some_and(|own| own.offset < head.offset);
-        let ask = self
-            .join
-            .end(is_attached, is_behind || !self.early.is_empty());
+        let ask = self.join.end(
+            is_attached && !has_holes,
+            is_behind || !self.early.is_empty(),
+        );
         ask.or(self.join.ask_if(!self.resumers.is_empty()))
     }
 
@@ -338,6 +356,28 @@ impl Attachment {
         if let Some(presence) = &mut self.presence {
             presence.confirm(connection, at, &self.stream, steps);
         }
+        // Its list has only the listed members.
+        if let Some(counting) = self.counting.as_mut().filter(|it| it.overflow.is_some()) {
+            counting.is_total_due = true;
+        }
+    }
+
+    /// A client that has entered gets no place in the list.
+    pub(crate) fn count_member(
+        &mut self,
+        connection: ConnectionId,
+        user: User,
+        steps: &mut Vec<Step>,
+    ) {
+        if let Some(presence) = &mut self.presence {
+            presence.count(connection, user);
+            presence.welcome(&self.stream, steps);
+        }
+    }
+
+    /// Keeps the list from now on, although no member may need it. `None`: it has not arrived yet.
+    pub(crate) fn keep_list(&mut self) -> Option<&Users> {
+        self.presence.get_or_insert_default().keep_list()
     }
 
     /// A client has left, or may not enter.
@@ -364,58 +404,9 @@ impl Attachment {
         }
     }
 
-    /// The owner has sent the number of members of a channel that has no list.
-    pub(crate) fn set_total(&mut self, count: u32, steps: &mut Vec<Step>) {
-        if let Some(presence) = &mut self.presence {
-            presence.set_total(count, &self.stream, steps);
-        }
-    }
-
     /// Whether the owner must be asked for what resuming members have missed.
     pub(crate) fn ask_for_members(&self) -> Ask {
         self.join.ask_if(self.member_cursors().next().is_some())
-    }
-
-    /// Sets the number of subscribers of a worker.
-    pub(crate) fn set_count(&mut self, worker: WorkerId, count: u32, needs_sum: bool) {
-        // The first join has stated the number of workers, which is right for most channels.
-        let stated = (self.stream.followers.count() == 1).then_some(1);
-        let counting = self
-            .counting
-            .get_or_insert_with(|| Counting::new(stated).into());
-        counting.set(worker, count, needs_sum);
-    }
-
-    /// Whether the owner should send the number of subscribers at all gateways.
-    pub(crate) fn needs_sum(&self) -> bool {
-        self.counting.as_deref().is_some_and(Counting::needs_sum)
-    }
-
-    /// Whether the owner has an outdated number of subscribers.
-    pub(crate) fn owes_count(&self) -> bool {
-        self.counting.as_deref().is_some_and(Counting::is_outdated)
-    }
-
-    /// The numbers of subscribers, if they are counted.
-    pub(crate) fn counting(&mut self) -> Option<&mut Counting> {
-        self.counting.as_deref_mut()
-    }
-
-    /// The number for a join: subscribers, if they are counted, otherwise following workers.
-    pub(crate) fn subscribers(&self) -> u32 {
-        let counting = self.counting.as_deref();
-        counting.map_or_else(|| self.stream.followers.count(), Counting::local)
-    }
-
-    /// The owner has sent the number of subscribers at all gateways.
-    pub(crate) fn counted(&mut self, count: u32, steps: &mut Vec<Step>) {
-        let Some(counting) = &mut self.counting else {
-            return;
-        };
-        if counting.set_total(count) {
-            self.send_count(self.workers(), steps);
-        }
-        self.set_total(count, steps);
     }
 
     /// The position that a new join asks for.
@@ -447,6 +438,15 @@ impl Attachment {
     ) {
         let publication = presence::apply(self.presence.as_deref_mut(), epoch, publication);
         self.stream.append(now, epoch, publication, steps);
+    }
+
+    /// The next publication is a blank, which may stand for a join. Of several in a row, workers need only
+    /// the last.
+    fn pass_blank(&mut self, steps: &mut Vec<Step>) {
+        if let Some(presence) = &mut self.presence {
+            presence.lose_roster();
+        }
+        steps.pop_if(|last| matches!(last, Step::Deliver { publication, .. } if publication.body == Body::Blank));
     }
 
     /// Delivers the early publications that continue the position.
@@ -516,28 +516,13 @@ impl Attachment {
             }
             MissedPublications::Publications(publications) => {
                 // Later ones arrive as for all other subscribers.
-                let end = publications.partition_point(|next| next.offset <= position.offset);
-                let excerpt = Excerpt::new(since, epoch, &publications[..end]);
+                let passed = branches::up_to(position.offset, publications);
+                let excerpt = Excerpt::new(since, epoch, publications).with(&passed);
                 self.resumers.answer_with(excerpt, &self.stream, steps);
                 if let Some(presence) = &mut self.presence {
                     presence.answer_with(excerpt, &self.stream, steps);
                 }
             }
-        }
-    }
-
-    /// Sends the number of subscribers at all gateways. Members with a list do not need it.
-    fn send_count(&self, workers: Workers, steps: &mut Vec<Step>) {
-        if let Some(count) = self.counting.as_deref().and_then(Counting::total)
-            && let Some(position) = self.position()
-            && !workers.is_empty()
-            && !self.presence.as_deref().is_some_and(Presence::has_list)
-        {
-            steps.push(Step::Count {
-                workers,
-                position,
-                count,
-            });
         }
     }
 }

@@ -12,14 +12,17 @@
 use std::sync::Arc;
 
 use proto::message::Since;
-use proto::position::{Epoch, Gap, GapReason, Position};
-use proto::publication::Publication;
+use proto::position::{Epoch, Gap, GapReason, Offset, Position};
+use proto::publication::{Body, Publication};
 
-/// Publications without holes that the owner has sent.
+/// Publications that the owner has sent. For a cursor, joins, leaves and transient messages may be
+/// missing, but not at the end.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Excerpt<'a> {
     /// The epoch of the position in the join.
     pub(crate) asked: Epoch,
+    /// The lowest offset that they continue.
+    from: Offset,
     /// The epoch of the channel. Its branch may come after these publications.
     pub(crate) latest: Epoch,
     pub(crate) publications: &'a [Arc<Publication>],
@@ -28,14 +31,27 @@ pub(crate) struct Excerpt<'a> {
 impl<'a> Excerpt<'a> {
     /// The publications in the answer to a join from `since`.
     pub(crate) fn new(since: Since, latest: Epoch, publications: &'a [Arc<Publication>]) -> Self {
-        let asked = match since {
-            Since::Delivered(asked) | Since::Cursor(asked) => asked.epoch,
-            Since::Now => latest,
+        let before_first = publications
+            .first()
+            .map_or(0, |it| it.offset.0.saturating_sub(1));
+        let (asked, from) = match since {
+            Since::Cursor(asked) => (asked.epoch, asked.offset.0.min(before_first)),
+            Since::Delivered(asked) => (asked.epoch, before_first),
+            Since::Now => (latest, before_first),
         };
         Self {
             asked,
+            from: Offset(from),
             latest,
             publications,
+        }
+    }
+
+    /// The same with only its first publications.
+    pub(crate) fn with(self, publications: &'a [Arc<Publication>]) -> Self {
+        Self {
+            publications,
+            ..self
         }
     }
 
@@ -43,9 +59,6 @@ impl<'a> Excerpt<'a> {
     pub(crate) fn after(&self, cursor: Position) -> &'a [Arc<Publication>] {
         let all = self.publications;
         let rest = &all[all.partition_point(|entry| entry.offset <= cursor.offset)..];
-        let is_next = rest
-            .first()
-            .is_some_and(|first| first.offset == cursor.offset.next());
         let is_valid = || match all
             .iter()
             .find(|entry| entry.branch() == Some(cursor.epoch))
@@ -58,7 +71,7 @@ impl<'a> Excerpt<'a> {
             // The owner has accepted this epoch, so its end comes later.
             None => cursor.epoch == self.asked,
         };
-        if is_next && (cursor.epoch == self.latest || is_valid()) {
+        if cursor.offset >= self.from && (cursor.epoch == self.latest || is_valid()) {
             rest
         } else {
             &[]
@@ -104,10 +117,38 @@ pub(crate) fn is_branch_after(publication: &Publication, position: Position) -> 
     publication.branch() == Some(position.epoch) && publication.offset == position.offset.next()
 }
 
-/// Whether each offset follows the one before it.
-pub(crate) fn is_contiguous(publications: &[Arc<Publication>]) -> bool {
-    let mut pairs = publications.windows(2);
-    pairs.all(|pair| pair[0].offset.0.checked_add(1) == Some(pair[1].offset.0))
+/// Whether the publications can be the answer to a join. Only that to a cursor may have holes.
+pub(crate) fn is_in_order(since: Since, publications: &[Arc<Publication>]) -> bool {
+    match since {
+        Since::Cursor(_) => publications.is_sorted_by(|one, next| one.offset < next.offset),
+        Since::Delivered(_) | Since::Now => dense_end(publications).len() == publications.len(),
+    }
+}
+
+/// The publications after the last hole.
+pub(crate) fn dense_end(publications: &[Arc<Publication>]) -> &[Arc<Publication>] {
+    let is_hole =
+        |pair: &[Arc<Publication>]| pair[0].offset.0.checked_add(1) != Some(pair[1].offset.0);
+    let last_hole = publications.windows(2).rposition(is_hole);
+    &publications[last_hole.map_or(0, |at| at + 1)..]
+}
+
+/// How many of the first publications in the answer to a cursor are all that followed an offset. A blank
+/// there may stand for a join.
+pub(crate) fn whole_after(offset: Offset, publications: &[Arc<Publication>]) -> usize {
+    let all = (offset.0..).zip(publications);
+    all.take_while(|(before, it)| it.offset.0 == before + 1 && it.body != Body::Blank)
+        .count()
+}
+
+/// The publications of an answer up to an offset. If that is in a hole, a blank shows that they cover it.
+pub(crate) fn up_to(last: Offset, publications: &[Arc<Publication>]) -> Vec<Arc<Publication>> {
+    let end = publications.partition_point(|it| it.offset <= last);
+    let mut taken = publications[..end].to_vec();
+    if end < publications.len() && taken.last().is_none_or(|it| it.offset < last) {
+        taken.push(Arc::new(Publication::of_owner(last, Body::Blank)));
+    }
+    taken
 }
 
 #[cfg(test)]

@@ -281,6 +281,11 @@ impl Broadcast {
         }
     }
 
+    /// Whether it has only joins or leaves of a room, which [some roles](crate::hub::Role::gets_changes) receive.
+    pub fn is_about_members(&self) -> bool {
+        !self.is_of_user && (self.changes_members() || matches!(self.body(), Some(Body::Member(_))))
+    }
+
     /// Whether it changes the member list without being a publication.
     pub fn changes_members(&self) -> bool {
         matches!(self.content, Content::Members { .. })

@@ -6,6 +6,8 @@ use crate::work::OUTBOX_SHARE;
 
 /// A larger answer needs room in the [memory of the gateway](crate::memory) before it is built.
 const LARGE_BYTES: usize = 1_024 * 1_024;
+/// Other workers may build one too, and the allocator keeps the last one for a second.
+const COPIES: usize = 3;
 
 /// The waiting bytes of all connections of a worker, and their limit.
 #[derive(Debug)]
@@ -66,7 +68,7 @@ impl Budget {
 
     /// Whether the gateway has the memory to build an answer of this size.
     pub fn may_build(&self, bytes: usize) -> bool {
-        bytes <= LARGE_BYTES.max(self.free)
+        bytes <= LARGE_BYTES.max(self.free / COPIES)
     }
 
     /// Whether connections must be closed.

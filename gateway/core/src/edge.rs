@@ -24,7 +24,7 @@ use std::sync::Arc;
 use proto::channel::ChannelKey;
 use proto::error::ErrorCode;
 use proto::format::Format;
-use proto::id::{ClusterUuid, ConnectionId, GatewayRef, NodeId};
+use proto::id::{ClusterUuid, GatewayRef, NodeId};
 use proto::message::{LinkKind, Message};
 use proto::namespace::Namespaces;
 use proto::payload::PayloadLimit;
@@ -69,6 +69,7 @@ mod continuity;
 mod copying;
 mod deferred;
 mod effect;
+mod entering;
 mod following;
 mod incoming;
 mod input;
@@ -81,6 +82,7 @@ mod presence;
 mod probing;
 mod querying;
 mod replies;
+mod rooms;
 mod shared;
 mod tables;
 mod uplinks;
@@ -99,6 +101,7 @@ pub struct Edge {
     owners: Owners,
     nodes: Nodes,
     uplinks: Uplinks,
+    rooms: rooms::Rooms,
     channels: Channels,
     deferred: DeferredFollows,
     joins: Joins,
@@ -132,6 +135,7 @@ impl Edge {
             owners: Owners::new(map),
             nodes: Nodes::default(),
             uplinks: Uplinks::new(shards),
+            rooms: rooms::Rooms::default(),
             channels: Channels::new(shards, &Shares::of(None)),
             deferred: DeferredFollows::new(),
             joins: Joins::default(),
@@ -209,9 +213,16 @@ impl Edge {
                 follow,
                 key,
                 cursor,
-            } => self
-                .following(now, effects)
-                .follow(worker, follow, key, cursor),
+            } => {
+                // A client may have become a member first.
+                let counted = Some(self.rooms.counted(&key)).filter(|count| *count > 0);
+                let counted = counted.map(|count| (key.clone(), count));
+                let mut following = self.following(now, effects);
+                following.follow(worker, follow, key, cursor);
+                if let Some((key, count)) = counted {
+                    following.set_counted(key, count);
+                }
+            }
             Input::Resume {
                 worker,
                 key,
@@ -224,7 +235,7 @@ impl Edge {
                 place,
                 key,
                 member,
-                users_max,
+                places,
                 cursor,
             } => {
                 let Member { connection, user } = member;
@@ -232,24 +243,20 @@ impl Edge {
                     .update(key.clone(), |attachment, _| {
                         attachment.enter(connection, place, Arc::clone(&user.id), cursor);
                     });
-                let membership = Membership::new(place, user, users_max);
-                self.uplinks
-                    .change(now, self.owners.of(&key), effects, |uplink, members| {
-                        members.enter((key, connection), membership, uplink);
-                    });
+                let membership = Membership::new(place, user, places);
+                self.enter(now, (key, connection), membership, effects);
             }
             Input::Register {
                 place,
                 key,
                 member: Member { connection, user },
-                users_max,
+                places,
+                promotion,
             } => {
-                let membership = Membership::new(place, user, users_max).without_list();
-                self.uplinks
-                    .change(now, self.owners.of(&key), effects, |uplink, members| {
-                        members.enter((key, connection), membership, uplink);
-                    });
+                let membership = Membership::new(place, user, places).without_list(promotion);
+                self.enter(now, (key, connection), membership, effects);
             }
+            Input::Places { key, places } => self.rooms.set_places(&key, places),
             Input::Attend {
                 place,
                 key,
@@ -273,18 +280,7 @@ impl Edge {
                 key,
                 connection,
                 grace,
-            } => match grace {
-                None => self.exit(now, key, connection, effects),
-                Some(grace) => {
-                    let member = (key, connection);
-                    self.uplinks
-                        .change(now, self.owners.of(&member.0), effects, |_, members| {
-                            members.begin_grace(&member);
-                        });
-                    let (key, connection) = member;
-                    self.timers.set(now + grace, Timer::Exit(key, connection));
-                }
-            },
+            } => self.exit(now, (key, connection), grace, effects),
             Input::Counts { worker, counts } => {
                 for (key, count) in counts {
                     self.following(now, effects).set_count(worker, key, count);
@@ -560,6 +556,13 @@ impl Edge {
         {
             return effects.push(Effect::PublishReply((ticket, Err(ErrorCode::TooLarge))));
         }
+        if let Action::Publish(content) = &order.action
+            && content.keeping().is_transient
+            && content.publisher().is_some()
+            && (self.attachment(&order.key)).is_some_and(|it| !it.admits_transient(now))
+        {
+            return effects.push(Effect::PublishReply((ticket, Err(ErrorCode::RateLimited))));
+        }
         let route = self.owners.of(&order.key);
         let queued = self.uplinks.change(now, route, effects, |uplink, _| {
             uplink.push(now, ticket, order)
@@ -567,27 +570,6 @@ impl Edge {
         if let Err(code) = queued {
             effects.push(Effect::PublishReply((ticket, Err(code))));
         }
-    }
-
-    /// A client is no longer a member.
-    fn exit(
-        &mut self,
-        now: Timestamp,
-        key: ChannelKey,
-        connection: ConnectionId,
-        effects: &mut Vec<Effect>,
-    ) {
-        let route = self.owners.of(&key);
-        let channel = ChannelAddress {
-            shard: route.shard,
-            key,
-        };
-        if let Some(attachment) = self.channels.get_mut(&channel) {
-            attachment.exit(connection);
-        }
-        self.uplinks.change(now, route, effects, |uplink, members| {
-            members.exit((channel.key, connection), uplink)
-        });
     }
 
     fn receive(&mut self, now: Timestamp, message: Message, effects: &mut Vec<Effect>) {
@@ -633,7 +615,8 @@ impl Edge {
                 Timer::Query(id) => queries.repeat(context, channels, id),
                 Timer::Roster(channel) => queries.ask_for_members(context, channels, &channel),
                 Timer::Linger(channel) => following.leave_if_unfollowed(&channel),
-                Timer::Exit(key, connection) => self.exit(now, key, connection, effects),
+                Timer::Exit(key, connection) => self.end_grace(now, (key, connection), effects),
+                Timer::Room(key) => self.try_again(now, key, effects),
             }
         }
         self.channels.release_windows(now, &mut quota);

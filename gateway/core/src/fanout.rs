@@ -146,10 +146,13 @@ impl Fanout {
             for broadcast in &*broadcasts {
                 hub.keep(channel, broadcast);
             }
+            let slots = hub.begin_sweep(channel);
+            let is_unwanted =
+                hub.listeners(channel) == 0 && broadcasts.iter().all(|it| it.is_about_members());
             job.sweep = Some(Sweep {
                 before,
                 broadcasts,
-                slots: 0..hub.begin_sweep(channel),
+                slots: 0..if is_unwanted { 0 } else { slots },
             });
         }
         let sweep = job.sweep.as_mut()?;

@@ -29,6 +29,7 @@ use crate::step::FollowId;
 mod memory;
 mod progress;
 mod resuming;
+mod roles;
 
 pub use crate::workers::ConnectionIndex;
 pub(crate) use progress::Start;
@@ -70,6 +71,8 @@ struct Channel {
     subscribers: Vec<Subscriber>,
     sweeping: bool,
     holes: u32,
+    /// The subscriptions whose [`Role`] receives joins and leaves.
+    listeners: u32,
     /// The memory of its list of members, when a member last received it.
     roster_bytes: u32,
     /// Subscribers that wait for missed publications, for room, or for their membership.
@@ -96,6 +99,8 @@ struct Resuming {
     cursor: Position,
     /// Whether its subscription has been acknowledged.
     told: bool,
+    /// If it is `told`: it is owed the joins and leaves after this offset.
+    changes_after: Offset,
     stage: Stage,
 }
 
@@ -169,6 +174,8 @@ pub enum Role {
     /// It needs no list. If it is a member, as with Centrifuge, it asks for the others itself.
     #[default]
     Subscriber,
+    /// It also receives the joins and leaves after its beginning, but no list.
+    Listener,
     /// Its subscription begins with the list, which joins and leaves keep up to date.
     Member,
     /// It only receives whether a user is online.
@@ -213,6 +220,8 @@ pub struct ResumedSubscriber {
     pub cursor: Position,
     /// Whether its subscription was acknowledged before.
     pub told: bool,
+    /// It gets no join or leave up to this offset, because its subscription has begun later.
+    pub changes_after: Offset,
 }
 
 impl Subscriber {
@@ -231,11 +240,17 @@ impl Resuming {
         self.stage == Stage::Asks
     }
 
-    fn returned(&self) -> ResumedSubscriber {
+    /// `position`: that of the channel here, at which a new subscription begins.
+    fn returned(&self, position: Offset) -> ResumedSubscriber {
         ResumedSubscriber {
             recipient: self.subscriber.recipient(),
             cursor: self.cursor,
             told: self.told,
+            changes_after: if self.told {
+                self.changes_after
+            } else {
+                position
+            },
         }
     }
 }
@@ -267,6 +282,7 @@ impl Hub {
             view: wish.view,
         };
         let channel = &mut self.channels[index.0 as usize];
+        channel.listeners += u32::from(wish.role.gets_changes());
         let (stage, cursor) = if wish.enters {
             // It receives its position together with its membership.
             (Stage::Enters, wish.cursor.or(Some(NOWHERE)))
@@ -279,6 +295,7 @@ impl Hub {
                     subscriber,
                     cursor,
                     told: false,
+                    changes_after: Offset::ZERO,
                     stage,
                 });
                 (List::Resuming, channel.resuming.len() - 1)
@@ -612,6 +629,7 @@ impl Hub {
             subscribers: Vec::with_capacity(1),
             sweeping: false,
             holes: 0,
+            listeners: 0,
             roster_bytes: 0,
             resuming: Vec::new(),
             asked: None,
@@ -653,6 +671,7 @@ impl Hub {
             (connection, at as u32),
             "both sides of a subscription point to each other"
         );
+        self.channels[index.0 as usize].listeners -= u32::from(taken.role.gets_changes());
         self.forget_if_empty(index)
     }
 

@@ -25,8 +25,7 @@ const HELD_BYTES_MAX: usize = 64 * 1_024;
 #[derive(Debug)]
 pub(crate) struct Output {
     pub(crate) outbox: Outbox,
-    /// Whether the socket is full, and the driver waits for room.
-    pub(crate) is_blocked: bool,
+    fullness: Fullness,
     /// Whether content is held back, because the standing of the user is not known.
     is_suspended: bool,
     /// So many frames at the front of the outbox are written during a suspension.
@@ -38,6 +37,19 @@ pub(crate) struct Output {
     /// Whether the first frame of the outbox is that head.
     begins_with_head: bool,
     written_at: Timestamp,
+}
+
+/// When a socket was full.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Fullness {
+    /// Not since a session has last asked.
+    Never,
+    /// The driver waits for room. If the next write ends this, it does not count, because a new socket
+    /// refuses writes until the driver has polled it.
+    Once,
+    Earlier,
+    /// The driver waits for room again.
+    Now,
 }
 
 /// The result of a write.
@@ -71,7 +83,7 @@ impl Output {
     pub(crate) fn new(has_chunks: bool, now: Timestamp) -> Self {
         Self {
             outbox: Outbox::default(),
-            is_blocked: false,
+            fullness: Fullness::Never,
             is_suspended: false,
             passing: 0,
             has_chunks,
@@ -79,6 +91,30 @@ impl Output {
             begins_with_head: false,
             written_at: now,
         }
+    }
+
+    /// Whether the socket is full, and the driver waits for room.
+    pub(crate) fn is_blocked(&self) -> bool {
+        matches!(self.fullness, Fullness::Once | Fullness::Now)
+    }
+
+    /// The socket has become full, or has room.
+    pub(crate) fn set_blocked(&mut self, is_blocked: bool) {
+        self.fullness = match (self.fullness, is_blocked) {
+            (Fullness::Never, true) => Fullness::Once,
+            (_, true) => Fullness::Now,
+            (Fullness::Never | Fullness::Once, false) => Fullness::Never,
+            (_, false) => Fullness::Earlier,
+        };
+    }
+
+    /// Whether the socket has been full since the last call.
+    pub(crate) fn take_was_blocked(&mut self) -> bool {
+        let was_blocked = self.fullness != Fullness::Never;
+        if !self.is_blocked() {
+            self.fullness = Fullness::Never;
+        }
+        was_blocked
     }
 
     /// When something was last written, or queued without being held back by a suspension.
@@ -154,7 +190,7 @@ impl Output {
         now: Timestamp,
     ) -> Write {
         self.note_write(now);
-        if !is_direct || self.is_blocked || self.is_withheld() || !self.outbox.is_empty() {
+        if !is_direct || self.is_blocked() || self.is_withheld() || !self.outbox.is_empty() {
             self.outbox.push_publication(frame.clone());
             return Write::Blocked;
         }
@@ -171,7 +207,7 @@ impl Output {
 
     /// Writes the outbox, many frames per write, as far as it is not withheld.
     pub(crate) fn flush(&mut self, socket: &mut impl io::Write) -> Write {
-        if self.is_withheld() && self.passing == 0 && !self.is_blocked {
+        if self.is_withheld() && self.passing == 0 && !self.is_blocked() {
             return Write::Done;
         }
         while self.writable() > 0 {
@@ -245,7 +281,7 @@ impl Output {
         }
         // A full socket may have stopped within a block of several frames, which no keep-alive may
         // divide. These frames are from before the suspension, so they are written.
-        let has_begun = is_suspended && (self.is_blocked || self.outbox.is_torn());
+        let has_begun = is_suspended && (self.is_blocked() || self.outbox.is_torn());
         self.passing = if has_begun {
             self.outbox.frames() as u32
         } else {
@@ -379,7 +415,7 @@ mod tests {
     fn a_keepalive_divides_no_block_that_has_begun() {
         let (mut output, mut socket) = accepted(true);
         output.push(" id", Timestamp(0));
-        output.is_blocked = true;
+        output.set_blocked(true);
         output.set_suspended(true);
         output.push(" secret", Timestamp(0));
         output.push_keepalive(" ping".into(), Timestamp(0));

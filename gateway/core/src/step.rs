@@ -7,7 +7,7 @@ use proto::error::ErrorCode;
 use proto::id::ConnectionId;
 use proto::message::MissedPublications;
 use proto::position::{Epoch, Gap, Offset, Position};
-use proto::presence::{User, Users};
+use proto::presence::{MemberKind, User, Users};
 use proto::publication::Publication;
 
 use crate::retained::Retained;
@@ -58,6 +58,8 @@ pub enum Step {
         cursor: Position,
         /// What they receive.
         resumption: Resumption,
+        /// Up to this offset, a hole or a blank may stand for a join or a leave.
+        changes_after: Offset,
     },
     /// A client is a member now, or may watch the members.
     Welcome {
@@ -69,7 +71,7 @@ pub enum Step {
         position: Position,
         /// The users in the channel, including its own.
         users: Arc<Users>,
-        /// The number of connections, if `users` is only a part of the members.
+        /// The number of members, if it is only counted and `users` is a sample.
         count: Option<u32>,
         /// The retained publication for new subscribers.
         kept: Option<Retained>,
@@ -82,8 +84,15 @@ pub enum Step {
         place: Place,
         /// Its connection.
         connection: ConnectionId,
-        /// Whether it is a member.
-        result: Result<(), ErrorCode>,
+        /// Whether it is a member. A counted one can be listed later.
+        result: Result<MemberKind, ErrorCode>,
+    },
+    /// A listed member has lost its place, because the list had filled when its gateway stated it again.
+    Displaced {
+        /// Its place.
+        place: Place,
+        /// Its connection.
+        connection: ConnectionId,
     },
     /// A client may not become a member.
     Refused {
@@ -156,6 +165,7 @@ impl Step {
             Self::Attached { worker, .. } | Self::Resumed { worker, .. } => Workers::only(*worker),
             Self::Welcome { place, .. }
             | Self::Registered { place, .. }
+            | Self::Displaced { place, .. }
             | Self::Refused { place, .. } => Workers::only(place.worker),
             Self::Deliver { workers, .. }
             | Self::Gap { workers, .. }

@@ -48,9 +48,10 @@ use crate::admission::users::UserCounts;
 use crate::broadcast::Broadcast;
 use crate::edge;
 use crate::fanout::Slice;
+use crate::hub::Role;
 use crate::leaving::{Leaving, Pace};
 use crate::memory::Growth;
-use crate::protocol::{CloseReason, Notice, grant_in};
+use crate::protocol::{Close, CloseReason, Notice, grant_in};
 use crate::step::Step;
 use crate::websocket::Message;
 use crate::workers::{ConnectionIndex, WorkerId};
@@ -418,7 +419,8 @@ impl<S: io::Write> Worker<S> {
         let total = reports::measure(&mut self.clients, slice, deliveries, busy, now);
         self.reports.add(slice, total);
         if slice.last {
-            self.tallies.add(slice, now);
+            let listeners = self.channels.hub.listeners(slice.channel);
+            self.tallies.add(slice, listeners, now);
         }
         self.channels.finish(slice);
         self.settle(effects);
@@ -566,8 +568,13 @@ impl<S: io::Write> Worker<S> {
                     .attached(&mut self.clients, key, follow, position, kept);
             }
             Step::Resumed {
-                cursor, resumption, ..
-            } => self.delivery().resume(key, cursor, &resumption),
+                cursor,
+                resumption,
+                changes_after,
+                ..
+            } => self
+                .delivery()
+                .resume(key, cursor, &resumption, changes_after),
             Step::Welcome {
                 place,
                 connection,
@@ -599,6 +606,13 @@ impl<S: io::Write> Worker<S> {
                     self.presence
                         .registered(clients, hub, place.index, key, result);
                     self.timers.schedule_session(clients, place.index);
+                }
+            }
+            Step::Displaced { place, connection } => {
+                if self.clients.is_connected(place.index, connection) {
+                    let message = "the list of members has filled meanwhile; connect again";
+                    let close = Close::new(CloseReason::GoingAway, message);
+                    self.clients.close(place.index, &close);
                 }
             }
             Step::Refused {
@@ -652,13 +666,21 @@ impl<S: io::Write> Worker<S> {
                 users::before_join(clients, channels, client, &subscription, &user.id);
                 presence.join(clients, channels, client, &subscription, user)
             }
-            Task::Enter(channel, user) => presence.register(clients, client, channel, user),
+            Task::Enter(channel, user, promotion) => {
+                presence.register(clients, channels, client, channel, Some((user, promotion)))
+            }
+            Task::Attend(channel) => presence.register(clients, channels, client, channel, None),
+            Task::Listen(channel) => {
+                if let Some(connection) = clients.connection(client) {
+                    (channels.hub).set_role(client, &connection.key(channel), Role::Listener);
+                }
+            }
             Task::Identify(channel) => users::follow(clients, channels, client, channel),
-            Task::Unsubscribe(channel) if channel.user().is_some() => {}
-            Task::Unsubscribe(channel) => {
+            Task::Unsubscribe(channel, _) if channel.user().is_some() => {}
+            Task::Unsubscribe(channel, is_repeated) => {
                 if let Some(connection) = clients.connection(client) {
                     let key = connection.key(channel);
-                    presence.exit(channels, client, connection.id(), &key);
+                    presence.exit(channels, (client, connection.id()), &key, is_repeated);
                     channels.unsubscribe(clients, client, &key);
                 }
             }
@@ -672,6 +694,7 @@ impl<S: io::Write> Worker<S> {
             Task::Forbid(key, position) => self.delivery().forbid(client, &key, position),
             Task::CatchUp => channels.catch_up(client),
             Task::Recount(app) => channels.recount(client, &app),
+            Task::Relist => presence.relist(clients, channels, client),
             Task::Schedule => timers.schedule(clients, client),
             Task::Depart(departure) => {
                 presence.exit_all(channels, client, &departure);

@@ -194,6 +194,9 @@ impl Shell {
     /// The bytes of the reply to a question for the owner of a channel.
     async fn read(&self, opaque: &Opaque, question: &Question) -> Result<Bytes, Refusal> {
         let (context, mut reply) = (&self.context, Reply::default());
+        if question.is_of_crowd {
+            context.members.next_round().await;
+        }
         let mut room = AnswerRoom::new(&context.answers, &question.app.id, Party::Clients);
         match &question.ask {
             Ask::History(authorization, request, most) => {
@@ -209,8 +212,10 @@ impl Shell {
                     .await?,
                 );
             }
-            Ask::Presence(authorization) => {
-                reply.presence = Some(owners::presence(context, authorization, &mut room).await?)
+            Ask::Presence(authorization, most) => {
+                let shared =
+                    owners::presence_reply(context, authorization, *most, question.is_protobuf());
+                return Ok(question.encode_shared(&shared.await?));
             }
             Ask::PresenceStats(authorization) => {
                 reply.presence_stats = Some(owners::presence_stats(context, authorization).await?)

@@ -22,7 +22,7 @@ use super::{Frontend, pusher};
 use crate::admission::Denial;
 use crate::connect::{Attempt, RefusalCause, event_source};
 use crate::context::Context;
-use crate::core::access::{Authorization, Caller, Principal, Proof, Subscribe};
+use crate::core::access::{Authorization, Caller, Principal, Proof, Subscribe, admits_streams};
 use crate::core::admission::users::TOO_MANY;
 use crate::core::limits::Limiter;
 use crate::core::token::Grant;
@@ -175,10 +175,14 @@ fn authorize(
             Problem::new(code, format!("{channel}: {why}"))
         };
         if channel.kind() == ChannelKind::Presence && !is_signed {
-            return Err(refuse(
-                ErrorCode::ForbiddenChannel,
-                &"presence channels need a WebSocket connection",
-            ));
+            let lacking = match grant.and_then(|grant| grant.user.as_ref()) {
+                _ if !admits_streams(app, &book.rules(&app.channel(channel.clone()))) => Some(
+                    "presence channels need a WebSocket connection, unless the app has listed_max",
+                ),
+                None => Some("a stream of a presence channel needs a token with a user"),
+                Some(_) => None,
+            };
+            lacking.map_or(Ok(()), |why| Err(refuse(ErrorCode::ForbiddenChannel, &why)))?;
         }
         let authorization = caller
             .require::<Subscribe>(channel)

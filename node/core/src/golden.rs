@@ -542,7 +542,7 @@ fn golden_presence_records() {
         connection,
         user: "u".into(),
         is_last: true,
-        info: None,
+        infos: None,
     };
     let records = vec![
         Record::Presence(Box::new(PresencePiece {

@@ -21,6 +21,7 @@
 //! through [`Shard::replay`].
 
 mod appending;
+mod attendance;
 mod branching;
 pub mod caches;
 mod capacity;
@@ -83,6 +84,7 @@ use crate::serving::pairs::SyncReport;
 use crate::webhooks::Settlement;
 use crate::webhooks::endpoints::Endpoints;
 use appending::Appender;
+use attendance::Rooms;
 use capacity::Capacity;
 use change::ChannelChange;
 use channels::Channels;
@@ -198,7 +200,6 @@ impl Tenure {
 #[derive(Debug)]
 pub struct Shard {
     tenure: Tenure,
-    format: Format,
     channels: Channels,
     gateways: Gateways,
     keys: Keys,
@@ -207,6 +208,7 @@ pub struct Shard {
     capacity: Capacity,
     presence: Presence,
     counting: Counting,
+    rooms: Rooms,
     hooks: Hooks,
     feeding: Feeding,
     /// The changes that the webhooks have not consumed. Empty between inputs.
@@ -223,7 +225,6 @@ impl Shard {
     pub fn new(tenure: Tenure, namespaces: Arc<Namespaces>) -> Self {
         Self {
             tenure,
-            format: Format::One,
             channels: Channels::new(namespaces),
             gateways: Gateways::default(),
             keys: Keys::default(),
@@ -232,6 +233,7 @@ impl Shard {
             capacity: Capacity::default(),
             presence: Presence::default(),
             counting: Counting::default(),
+            rooms: Rooms::default(),
             hooks: Hooks::default(),
             feeding: Feeding::default(),
             channel_changes: Vec::new(),
@@ -310,7 +312,7 @@ impl Shard {
             }
             Input::Settle(settlement) => Webhooks::new(self, now, decisions).settle(settlement),
             Input::Feed(item) => {
-                let format = self.format;
+                let format = self.channels.format;
                 feeding::publish(Appender::new(self, now, decisions), format, item);
             }
             Input::Tick => self.is_ticking = true,
@@ -400,7 +402,7 @@ impl Shard {
 
     /// Sets the format in which the shard writes its records.
     pub fn write_in(&mut self, format: Format) {
-        self.format = format;
+        self.channels.format = format;
     }
 
     /// Whether an external source feeds some of its channels, or has fed them.
@@ -438,9 +440,9 @@ impl Shard {
         members: Vec<MemberRef>,
         decisions: &mut Vec<Decision>,
     ) {
-        for MemberRef { key, connection } in members {
+        for member in members {
             // The channel has a member, so it exists and is not refused.
-            if let Ok(Some(appended)) = Members::new(self, now, decisions).remove(key, connection) {
+            if let Ok(Some(appended)) = Members::new(self, now, decisions).remove_absent(member) {
                 self.emit_webhooks(now, decisions);
                 appended.log_if_replicated(&mut self.replication);
             }
@@ -454,6 +456,10 @@ impl Shard {
         {
             sum.send(&self.tenure, decisions, &mut self.channel_changes);
             self.emit_webhooks(now, decisions);
+        }
+        if knows_interest {
+            let (channels, fence) = (&self.channels, self.tenure.fence);
+            self.rooms.send_due(now, channels, fence, quota, decisions);
         }
     }
 

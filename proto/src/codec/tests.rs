@@ -279,6 +279,7 @@ fn golden_join() {
             is_counted: false,
             bytes_max: None,
             is_signed: false,
+            counted: 0,
         })),
         expect![
             "0181a872657175657374739392a467772d3107029181a46a6f696e96090492a66170702d6964a4726f6f6d0381a964656c69766572656492cf11223344556677880515"
@@ -295,6 +296,7 @@ fn golden_join() {
             is_counted: true,
             bytes_max: None,
             is_signed: false,
+            counted: 0,
         })),
         expect![
             "0181a872657175657374739392a467772d3107029181a46a6f696e97090492a66170702d6964a4726f6f6d03a36e6f7715c3"
@@ -315,6 +317,7 @@ fn golden_join_of_format_4() {
             is_counted: false,
             bytes_max,
             is_signed,
+            counted: 0,
         }))
     };
     check(
@@ -1021,6 +1024,7 @@ fn golden_queries() {
             users: 2,
             complete: false,
             subscribers: 0,
+            counted: 0,
         })),
         expect![
             "0181a77265706c6965739492a66e6f64652d310307029181a771756572696564920581a24f6b81a76368616e6e656c9404c302c2"
@@ -1186,7 +1190,7 @@ fn golden_marks() {
         connection: member().connection,
         user: "u".into(),
         is_last: true,
-        info: None,
+        infos: None,
     };
     check(
         &marked(Body::Member(went)),

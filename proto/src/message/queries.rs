@@ -30,7 +30,7 @@ pub struct Query {
 }
 
 /// The questions that the owner of a shard answers.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum QueryKind {
     /// The users that are present in a channel.
@@ -174,10 +174,23 @@ pub struct ChannelCounts {
     /// Number of connections, where they are counted.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub subscribers: u32,
+    /// Format 4: the members beyond the list. At most `subscribers`, which is therefore encoded too.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub counted: u32,
+}
+
+impl ChannelCounts {
+    /// The number of users. Members that are only counted count by their connections.
+    pub fn user_count(&self, presence: Option<crate::namespace::Presence>) -> u32 {
+        match presence {
+            Some(crate::namespace::Presence::Count) => self.subscribers,
+            _ => self.users.saturating_add(self.counted),
+        }
+    }
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "as serde calls it")]
-fn is_zero(count: &u32) -> bool {
+pub(crate) fn is_zero(count: &u32) -> bool {
     *count == 0
 }
 

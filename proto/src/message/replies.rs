@@ -124,6 +124,21 @@ pub enum Reply {
     Standings(StandingChanges),
     /// To [`Request::Renew`](super::Request::Renew).
     Renewed(super::RenewedLeases),
+    /// Format 4: the members of a channel that exceeds its list, or just did.
+    Attendance(Attendance),
+}
+
+/// The numbers of members in a channel. The owner sends them to all its gateways.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Attendance {
+    /// The owner's fence.
+    pub fence: Fence,
+    /// The channel.
+    pub key: ChannelKey,
+    /// The users in the list, or its connections where each is listed.
+    pub listed: u32,
+    /// The connections beyond it. 0: the channel is within its list again.
+    pub counted: u32,
 }
 
 /// The recent number of subscribers of a channel at all gateways.

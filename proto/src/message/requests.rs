@@ -202,12 +202,20 @@ pub struct Join {
     /// Format 4: whether a client with a token or a signature waits for the channel.
     #[serde(default)]
     pub is_signed: bool,
+    /// Format 4: the gateway's members that are [counted](crate::presence::MemberKind::Counted).
+    #[serde(default)]
+    pub counted: u32,
 }
 
 /// Fields are encoded by position, so only trailing ones can be omitted.
 impl Serialize for Join {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        let is_set = [self.is_counted, self.bytes_max.is_some(), self.is_signed];
+        let is_set = [
+            self.is_counted,
+            self.bytes_max.is_some(),
+            self.is_signed,
+            self.counted > 0,
+        ];
         let further = is_set.iter().rposition(|it| *it).map_or(0, |at| at + 1);
         let mut fields = to.serialize_struct("Join", 6 + further)?;
         fields.serialize_field("shard", &self.shard)?;
@@ -224,6 +232,9 @@ impl Serialize for Join {
         }
         if further > 2 {
             fields.serialize_field("is_signed", &self.is_signed)?;
+        }
+        if further > 3 {
+            fields.serialize_field("counted", &self.counted)?;
         }
         fields.end()
     }

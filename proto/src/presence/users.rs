@@ -10,7 +10,7 @@ use super::{Change, User};
 /// Most users in a chunk.
 const CHUNK_MAX: usize = 64;
 
-/// The users of a channel by id, each with the information that its first connection gave.
+/// The users of a channel by id, each with the information of its latest connection.
 #[derive(Debug, Clone, Default)]
 pub struct Users {
     /// In the order of ids. None is empty.
@@ -30,8 +30,28 @@ impl Users {
     /// Applies a change. Returns whether the set of users has changed.
     pub fn apply(&mut self, change: &Change) -> bool {
         match change {
-            Change::Came { member, .. } => self.insert(&member.user),
-            Change::Went { user, is_last, .. } => *is_last && self.remove(user),
+            Change::Came { member, .. } => {
+                self.update(&member.user);
+                self.insert(&member.user)
+            }
+            Change::Went { user, is_last, .. } => {
+                change
+                    .remaining()
+                    .into_iter()
+                    .for_each(|user| self.update(user));
+                *is_last && self.remove(user)
+            }
+        }
+    }
+
+    /// Replaces the information of a user that is present.
+    fn update(&mut self, user: &User) {
+        if let (chunk, Ok(at)) = self.find(&user.id)
+            && self.chunks[chunk][at] != *user
+        {
+            let known = &mut Arc::make_mut(&mut self.chunks[chunk])[at];
+            self.bytes = self.bytes - known.bytes() + user.bytes();
+            *known = user.clone();
         }
     }
 

@@ -15,9 +15,7 @@ use std::sync::Arc;
 
 use super::ChannelRules;
 use crate::channel::ChannelKey;
-use crate::namespace::{
-    ClientHistory, HistoryLimits, Key, Namespace, Namespaces, Presence, Slow, Standby,
-};
+use crate::namespace::{ClientHistory, HistoryLimits, Key, Namespace, Namespaces, Slow, Standby};
 
 /// An immutable snapshot. A new one replaces it as a whole.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -72,8 +70,8 @@ impl RuleBook {
             if theirs.client_history == ClientHistory::None {
                 rules.client_history = ClientHistory::None;
             }
-            if theirs.presence == Some(Presence::Count) && is_open(Key::Presence) {
-                rules.presence = theirs.presence;
+            if theirs.counts_members && is_open(Key::Presence) {
+                (rules.presence, rules.counts_members) = (theirs.presence, true);
             }
             if theirs.slow == Slow::Gap && is_open(Key::Slow) {
                 rules.slow = theirs.slow;

@@ -166,7 +166,7 @@ impl Pusher {
                         channel,
                         users,
                     });
-                    if trace.rules.of(channel).counts_members {
+                    if trace.is_counted(connection, channel) {
                         let count = data["presence"]["count"].as_u64().expect("a number") as u32;
                         trace.add(Fact::Count {
                             connection,

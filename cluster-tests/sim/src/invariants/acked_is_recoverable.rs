@@ -6,12 +6,13 @@
 //! that announces a gap for every loss would pass. This includes the recovery of Centrifuge clients,
 //! whose cursors stay behind joins and leaves. A branch expires like a publication, so a gap is allowed
 //! for a client that was away when it was made, or does not learn of branches. The gap of a replaced
-//! epoch also ends before the branch. A gap without a message is that of a gateway which lacks an
-//! expired join or leave.
+//! epoch also ends before the branch. Before format 4, a gateway which lacks an expired join or leave
+//! has a gap without a message.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
+use proto::format::Format;
 use proto::namespace::HistoryLimits;
 use proto::position::{Epoch, Gap, GapReason, Offset, Position};
 
@@ -104,7 +105,8 @@ pub fn check(trace: &Trace) -> Verdict {
                     let head = heads.get(&at.epoch).copied().unwrap_or(Offset::ZERO);
                     let is_kept = |made| is_kept(&limits, *at, gap, head, made, now);
                     let has_expired = |made: Option<Moment>| made.is_some() && !is_kept(made);
-                    let joined = trace.joined_after(*at).filter(|_| gap.latest == *at);
+                    let joined = (trace.joined_after(*at))
+                        .filter(|_| gap.latest == *at && trace.first_format < Format::Four);
                     is_kept(missed_at)
                         && !(cleared.get(&at.epoch) >= Some(&at.offset)
                             && trace.count(Case::ExcusedCleared))

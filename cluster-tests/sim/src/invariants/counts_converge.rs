@@ -1,10 +1,13 @@
 //! When everything has healed, all subscribers of a channel know how many there are, if the
-//! app counts them. All clients are counted, but only Pusher clients receive the numbers.
+//! app counts them. All clients are counted, but only Pusher clients receive the numbers. Members beyond
+//! a list know their number plus the listed users.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
+use super::rooms::Rooms;
 use super::{Verdict, broken};
 use crate::trace::{Channel, Connection, Fact, Process, Protocol, Trace};
+use crate::workload::CHANNELS;
 
 /// Judges a trace.
 pub fn check(trace: &Trace) -> Verdict {
@@ -13,7 +16,9 @@ pub fn check(trace: &Trace) -> Verdict {
     let mut known: BTreeMap<(Channel, Connection), Option<u32>> = BTreeMap::new();
     let mut counts = false;
     let mut uninformed = HashSet::new();
+    let mut rooms = Rooms::default();
     for (entry, fact) in trace.facts() {
+        rooms.see(fact);
         match fact {
             Fact::Connected {
                 connection,
@@ -47,7 +52,7 @@ pub fn check(trace: &Trace) -> Verdict {
                 channel,
                 count,
             } => {
-                counts |= !trace.rules.of(*channel).counts_members;
+                counts |= *channel < CHANNELS;
                 if let Some(known) = known.get_mut(&(*channel, *connection)) {
                     *known = Some(*count);
                 }
@@ -55,8 +60,11 @@ pub fn check(trace: &Trace) -> Verdict {
             Fact::Settled => {
                 for ((channel, connection), count) in &known {
                     let of = known.range((*channel, 0)..=(*channel, Connection::MAX));
-                    let right = of.count() as u32;
-                    let is_counted = counts || trace.rules.of(*channel).counts_members;
+                    let is_beyond_list =
+                        *channel >= CHANNELS && trace.is_counted(*connection, *channel);
+                    let listed = rooms.users(*channel).count_ones() * u32::from(is_beyond_list);
+                    let right = of.count() as u32 + listed;
+                    let is_counted = counts || trace.is_counted(*connection, *channel);
                     if is_counted && *count != Some(right) && !uninformed.contains(connection) {
                         let what = format!(
                             "channel {channel} has {right} subscribers, and connection {connection} knows {count:?}"

@@ -104,6 +104,7 @@ impl Node {
                     is_counted: false,
                     bytes_max: None,
                     is_signed: false,
+                    counted: 0,
                 })
             });
             let requests = join.into_iter().chain([Request::Publish(publish)]);

@@ -1,6 +1,5 @@
 //! What operators do to a running worker.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use gateway_core::leaving::Pace;
@@ -46,8 +45,9 @@ impl Worker {
         if counts && !self.app.subscription_count && !self.clients.is_empty() {
             trace.add(Fact::Reached(Case::AppBeganToCount));
         }
-        self.app = Arc::new(client::app(counts));
-        self.protected_app = Arc::new(client::protected_app(counts));
+        let listed_max = self.app.bounds.listed_max;
+        self.app = super::with_list(client::app(counts), listed_max);
+        self.protected_app = super::with_list(client::protected_app(counts), listed_max);
         for client in &self.clients {
             let app = match client.has_token {
                 true => &self.protected_app,

@@ -150,11 +150,12 @@ impl World {
             number: at as u8,
             news,
             setup: Setup {
-                namespaces: Arc::new(
-                    self.scenario
-                        .tables
-                        .of_node(mistakes::rules(&self.scenario), incarnation),
-                ),
+                namespaces: Arc::new({
+                    let rules = mistakes::rules(&self.scenario);
+                    let mut table = self.scenario.tables.of_node(rules, incarnation);
+                    table.uncounted_max = self.scenario.uncounted_max();
+                    table
+                }),
                 ..self.setup.clone()
             },
             seed,

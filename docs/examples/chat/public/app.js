@@ -62,8 +62,8 @@ onSubmit("wave", (fields) => post("/api/wave", fields));
 /** @param {import("centrifuge").PublicationContext} publication */
 const showMessage = ({ offset = 0, data }) => addRow("messages", offset, `${data.user}: ${data.text}`);
 
-const room = client.newSubscription("private-room.lobby");
-room.on("publication", showMessage);
+const room = client.newSubscription("presence-room.lobby", { joinLeave: true });
+room.on("publication", (publication) => publication.info || showMessage(publication));
 room.on("subscribed", ({ recovered }) => {
   if (recovered) return;
   element("messages").replaceChildren();
@@ -73,7 +73,6 @@ room.subscribe();
 
 onSubmit("say", (fields) => post("/api/say", fields));
 
-const people = client.newSubscription("presence-people.lobby", { joinLeave: true });
 /** @type {Map<string, string | null>} The user of each connection; null after it has left. */
 const members = new Map();
 
@@ -85,20 +84,19 @@ function setMember(connection, name) {
 
 async function loadMembers() {
   members.clear();
-  const { clients } = await people.presence();
+  const { clients } = await room.presence();
   // Joins and leaves that have arrived meanwhile win over the list.
   for (const info of Object.values(clients)) if (!members.has(info.client)) setMember(info.client, info.user);
 }
 
-people.on("subscribed", () => loadMembers().catch(showError));
-people.on("join", ({ info }) => setMember(info.client, info.user));
-people.on("leave", ({ info }) => setMember(info.client, null));
-people.subscribe();
+room.on("subscribed", () => loadMembers().catch(showError));
+room.on("join", ({ info }) => setMember(info.client, info.user));
+room.on("leave", ({ info }) => setMember(info.client, null));
 
 let typedAt = 0;
 let typingTimer = 0;
 
-people.on("publication", ({ info }) => {
+room.on("publication", ({ info }) => {
   if (!info || info.user === user) return;
   element("typing").textContent = `${info.user} is typing…`;
   clearTimeout(typingTimer);
@@ -106,9 +104,9 @@ people.on("publication", ({ info }) => {
 });
 
 element("say").addEventListener("input", () => {
-  if (people.state !== "subscribed" || Date.now() - typedAt < 2000) return;
+  if (room.state !== "subscribed" || Date.now() - typedAt < 2000) return;
   typedAt = Date.now();
-  people.publish({}).catch(showError);
+  room.publish({}).catch(showError);
 });
 
 client.on("disconnected", async () => {

@@ -120,6 +120,10 @@ fn heat(reason: HotReason) -> (&'static str, &'static str) {
             "many subscribers",
             "Gateways do this work; add some if they are short of CPU.",
         ),
+        HotReason::Joins => (
+            "many joins",
+            "Each join is sent to all listed members. With more than 1,000 of them, set listed_max for the app, such as 500.",
+        ),
     }
 }
 

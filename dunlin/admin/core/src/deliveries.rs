@@ -54,6 +54,9 @@ pub struct DeliveredChannel {
     pub key: ChannelKey,
     pub shard: ShardId,
     pub deliveries: u64,
+    /// Those of them that are joins and leaves.
+    #[serde(default)]
+    pub joins: u64,
     pub publications: u32,
     pub bytes_mean: u64,
     pub subscribers: u32,
@@ -159,6 +162,7 @@ impl DeliveryMeter {
                 let sum = by_channel.entry(key).or_default().entry(of_worker.worker);
                 sum.and_modify(|sum| {
                     sum.deliveries += added.deliveries;
+                    sum.joins += added.joins;
                     sum.publications += added.publications;
                     sum.bytes += added.bytes;
                     sum.subscribers = added.subscribers;
@@ -174,6 +178,7 @@ impl DeliveryMeter {
                 key: key.clone(),
                 shard: ShardId(longest.shard),
                 deliveries: tallies.clone().map(|tally| tally.deliveries).sum(),
+                joins: tallies.clone().map(|tally| tally.joins).sum(),
                 publications: longest.publications,
                 bytes_mean: longest.bytes.checked_div(longest.publications.into())?,
                 subscribers: tallies.map(|tally| tally.subscribers).sum(),
@@ -258,6 +263,7 @@ pub(crate) mod tests {
             subscribers: recipients,
             first: spread,
             largest: spread,
+            joins: 0,
         };
         WorkerTally {
             worker,

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use proto::channel::ChannelKey;
 use proto::deliveries::Spread;
 use proto::id::NodeId;
-use proto::inspection::{BusyChannel, publication_load};
+use proto::inspection::{BusyChannel, HotReason, publication_load};
 use proto::shard::ShardId;
 use proto::time::UnixTime;
 
@@ -49,6 +49,8 @@ pub struct Audience {
     /// Whether a gateway is missing, or has so many heavier channels that it may have left this one out.
     pub is_lower_bound: bool,
     shard: u16,
+    /// The part of the deliveries that are joins and leaves.
+    joins_per_s: f64,
     publications_per_s: f64,
     bytes_mean: u64,
     /// Those of `gateways` whose list is full.
@@ -129,6 +131,7 @@ impl Deliveries {
             for channel in vitals.channels.iter().take(HEAVIEST_MAX) {
                 let sum = all.channels.entry(channel.key.clone()).or_default();
                 sum.deliveries_per_s += per_s(channel.deliveries);
+                sum.joins_per_s += per_s(channel.joins);
                 sum.subscribers = sum.subscribers.saturating_add(channel.subscribers);
                 sum.gateways += 1;
                 sum.full_lists += is_full;
@@ -223,7 +226,11 @@ impl ListedChannel {
             audience,
         };
         // The gateways may know more subscribers than the owner.
-        listed.busy.reason = listed.busy.highest_figure().filter(|_| listed.is_hot());
+        let joins = audience.filter(|it| it.joins_per_s > it.deliveries_per_s / 2.0);
+        let reason = joins
+            .map(|_| HotReason::Joins)
+            .or(listed.busy.highest_figure());
+        listed.busy.reason = reason.filter(|_| listed.is_hot());
         listed
     }
 

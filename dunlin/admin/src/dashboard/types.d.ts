@@ -157,7 +157,7 @@ interface ChannelDetails {
     median_us: number[];
   };
   latest: Publication[] | null;
-  members?: { users: number; ids: string[] | null; connections: Record<string, number> } | null;
+  members?: { users: number; ids: string[] | null; connections: Record<string, number>; counted: number } | null;
 }
 interface Publication {
   offset: number;

@@ -5,7 +5,7 @@
 use anyhow::{Context, bail, ensure};
 use flate2::{Decompress, FlushDecompress, Status};
 use tokio_tungstenite::tungstenite::protocol::frame::FrameHeader;
-use tokio_tungstenite::tungstenite::protocol::frame::coding::{Data, OpCode};
+use tokio_tungstenite::tungstenite::protocol::frame::coding::{Control, Data, OpCode};
 
 /// Maximum size of a message, before and after inflating.
 const MESSAGE_BYTES_MAX: usize = 16 * 1_024 * 1_024;
@@ -47,6 +47,8 @@ pub(super) struct Frames {
     /// Whether the current message is compressed.
     is_compressed: bool,
     compression: Compression,
+    /// Whether a close frame has arrived.
+    pub(super) is_closed: bool,
 }
 
 impl Frames {
@@ -56,6 +58,7 @@ impl Frames {
             fragments: Vec::new(),
             is_compressed: false,
             compression,
+            is_closed: false,
         }
     }
 
@@ -75,6 +78,7 @@ impl Frames {
         };
         while let Some((header, payload)) = next_frame(&mut unread)? {
             let OpCode::Data(kind) = header.opcode else {
+                self.is_closed |= header.opcode == OpCode::Control(Control::Close);
                 continue;
             };
             if kind != Data::Continue {

@@ -265,7 +265,7 @@ async fn open_all(
 }
 
 /// Distributes connections over loopback addresses, so that there are enough ports.
-fn source(opener: &Opener<'_>, number: usize) -> Option<SocketAddr> {
+pub(super) fn source(opener: &Opener<'_>, number: usize) -> Option<SocketAddr> {
     let network = if opener.is_stalled {
         STALLED_NETWORK
     } else {

@@ -30,7 +30,7 @@ use super::handshake::Handshake;
 use crate::client::{CONNECT_TIMEOUT, PermanentError, Server, Stream, problem};
 
 /// Maximum time for one client to subscribe.
-const PATIENCE: Duration = Duration::from_secs(20);
+pub(super) const PATIENCE: Duration = Duration::from_secs(20);
 /// Receive buffer of a stalled subscriber, in bytes.
 const STALLED_RECEIVE_BUFFER: u32 = 4_096;
 /// Maximum size of the response to an upgrade.
@@ -68,18 +68,9 @@ impl Opener<'_> {
         source: Option<SocketAddr>,
         mut handshake: Handshake<'_>,
     ) -> anyhow::Result<Subscription> {
-        let connected = self.connect(source).await;
-        let stream = CountedStream {
-            stream: connected.with_context(|| format!("could not connect to {}", self.server))?,
-            bytes: Arc::clone(self.wire_bytes),
-        };
         let opening = async {
-            let mut stream = self.server.secure_for_benchmark(stream).await?;
-            let mut unread = Vec::with_capacity(READ_BYTES);
-            let compression = self
-                .upgrade(&mut stream, &handshake.path(), &mut unread)
-                .await?;
-            let mut frames = Frames::new(compression);
+            let (path, mut unread) = (handshake.path(), Vec::with_capacity(READ_BYTES));
+            let (mut stream, mut frames) = self.open_socket(source, &path, &mut unread).await?;
             loop {
                 frames.feed(&unread, &mut self.inflater.borrow_mut(), |message| {
                     handshake.receive(message.bytes)
@@ -108,6 +99,23 @@ impl Opener<'_> {
             .map_err(|_| anyhow!("no confirmation of a subscription, or too little of its history, within {seconds} s"))?
     }
 
+    /// Opens a WebSocket, and leaves in `unread` what has arrived after the response.
+    pub(super) async fn open_socket(
+        &self,
+        source: Option<SocketAddr>,
+        path: &str,
+        unread: &mut Vec<u8>,
+    ) -> anyhow::Result<(Box<dyn Stream>, Frames)> {
+        let connected = self.connect(source).await;
+        let stream = CountedStream {
+            stream: connected.with_context(|| format!("could not connect to {}", self.server))?,
+            bytes: Arc::clone(self.wire_bytes),
+        };
+        let mut stream = self.server.secure_for_benchmark(stream).await?;
+        let compression = self.upgrade(&mut stream, path, unread).await?;
+        Ok((stream, Frames::new(compression)))
+    }
+
     async fn connect(&self, source: Option<SocketAddr>) -> anyhow::Result<TcpStream> {
         let socket = match self.address {
             SocketAddr::V4(_) => TcpSocket::new_v4()?,
@@ -127,7 +135,6 @@ impl Opener<'_> {
         Ok(stream)
     }
 
-    /// Leaves in `unread` what has arrived after the response.
     async fn upgrade(
         &self,
         stream: &mut Box<dyn Stream>,
@@ -189,7 +196,7 @@ fn accepted_compression(response: &Response) -> Result<Compression, PermanentErr
     })
 }
 
-fn framed(messages: Vec<Vec<u8>>, dialect: Dialect) -> anyhow::Result<Vec<u8>> {
+pub(super) fn framed(messages: Vec<Vec<u8>>, dialect: Dialect) -> anyhow::Result<Vec<u8>> {
     let kind = match dialect {
         Dialect::CentrifugoProtobuf => Data::Binary,
         _ => Data::Text,
@@ -203,7 +210,7 @@ fn framed(messages: Vec<Vec<u8>>, dialect: Dialect) -> anyhow::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-async fn send(stream: &mut Box<dyn Stream>, bytes: &[u8]) -> anyhow::Result<()> {
+pub(super) async fn send(stream: &mut Box<dyn Stream>, bytes: &[u8]) -> anyhow::Result<()> {
     stream.write_all(bytes).await.context(CLOSED)?;
     stream.flush().await.context(CLOSED)
 }

@@ -531,6 +531,13 @@ fn print_channel(answer: &Channel) -> String {
         let none = "none: the channel has no subscribers and no history in this app; --app selects another";
         lines.push(("state", none.to_owned()));
     }
+    if let Some(members) = &answer.members {
+        let (listed, counted) = (members.listed, members.counted);
+        lines.push((
+            "members",
+            format!("{listed} listed, {counted} more counted"),
+        ));
+    }
     let mut text = labelled(lines);
     let followers = answer
         .state

@@ -2,6 +2,7 @@
 
 use proto::channel::{ChannelKey, ChannelKind, ChannelName};
 use proto::namespace::ClientHistory;
+use proto::rules::ChannelRules;
 
 use super::policy::{Namespace, Openness, check_length, has_members, plain_kind, require};
 use super::{Caller, Denial, Principal, Proof, Rule};
@@ -75,6 +76,10 @@ pub struct ReadHistory(());
 /// Read the members, or the numbers of a channel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReadMembers(());
+
+/// Read the number of members, also where they are not listed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct CountMembers(());
 
 /// Send a client event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -240,15 +245,35 @@ impl Action for ReadMembers {
     const WORDS: &str = "a request for the members of";
 
     fn allow(caller: &Caller<'_>, key: &ChannelKey) -> Result<Self, Denial> {
+        Self::check(caller, key, has_members).map(Self)
+    }
+}
+
+impl Action for CountMembers {
+    const WORDS: &str = ReadMembers::WORDS;
+
+    fn allow(caller: &Caller<'_>, key: &ChannelKey) -> Result<Self, Denial> {
+        let has_number = |rules: &ChannelRules<'_>, is_on| is_on || rules.presence.is_some();
+        ReadMembers::check(caller, key, has_number).map(Self)
+    }
+}
+
+impl ReadMembers {
+    /// `is_available` takes the rules of the channel, and the option `presence`.
+    fn check(
+        caller: &Caller<'_>,
+        key: &ChannelKey,
+        is_available: fn(&ChannelRules<'_>, bool) -> bool,
+    ) -> Result<(), Denial> {
         let namespace = match caller.principal {
-            Principal::Backend => return Ok(Self(())),
+            Principal::Backend => return Ok(()),
             Principal::Client => return Err(Rule::NeedsCredential.into()),
             Principal::ApiKey => Namespace::of(caller.app, &key.channel)?,
             Principal::Connected(_) => Namespace::of_client(caller.app, &key.channel)?,
         };
         let options = namespace.options;
         require(
-            has_members(&caller.book.rules(key), options.presence),
+            is_available(&caller.book.rules(key), options.presence),
             Rule::NoMembers,
         )?;
         let is_subscribed = caller.subscription.is_some();
@@ -261,7 +286,7 @@ impl Action for ReadMembers {
             }
             _ => {}
         }
-        Ok(Self(()))
+        Ok(())
     }
 }
 

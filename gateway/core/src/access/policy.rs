@@ -41,6 +41,12 @@ pub fn has_members(rules: &ChannelRules<'_>, of_namespace: bool) -> bool {
         .map_or(of_namespace, |presence| presence == Presence::List)
 }
 
+/// Whether an event stream with a user may follow a presence channel. It is only counted, so members must
+/// expect that: in a room of two it would listen unseen.
+pub fn admits_streams(app: &App, rules: &ChannelRules<'_>) -> bool {
+    rules.counts_members || app.bounds.listed_max.is_some()
+}
+
 /// Whether a client with the public key gets all of a channel, so that its credential need not be verified.
 pub fn needs_no_credential(app: &App, channel: &ChannelName) -> bool {
     Openness::of(app, channel) == Openness::WithPast

@@ -36,9 +36,9 @@ pub(super) struct JoinState {
     is_stale: bool,
     /// The owner must be asked for what comes after the gateway's position.
     is_behind: bool,
-    /// The last answer had another epoch than the position. Only a join from the position
-    /// itself shows whether that epoch continues it.
-    has_other_epoch: bool,
+    /// The last answer had another epoch than the position, or holes after it. Only a join from the
+    /// position itself continues it then.
+    needs_position: bool,
     /// The join waits for an allowance. The one that replaces it covers what arrives meanwhile.
     pub(super) is_deferred: bool,
 }
@@ -106,7 +106,7 @@ impl JoinState {
             (Some(position), Some(cursor)) => {
                 let covers = cursor.epoch == position.epoch && cursor.offset <= position.offset;
                 let is_current = stream.is_attached() && !self.is_behind;
-                if (covers && !self.has_other_epoch) || is_current {
+                if (covers && !self.needs_position) || is_current {
                     Since::Cursor(cursor)
                 } else {
                     Since::Delivered(position)
@@ -120,14 +120,15 @@ impl JoinState {
         self.is_deferred = false;
     }
 
-    /// The answer has been applied. `is_behind`: later publications are known to exist.
-    pub(super) fn end(&mut self, is_attached: bool, is_behind: bool) -> Ask {
+    /// The answer has been applied. `continues`: it has fitted the position. `is_behind`: later publications
+    /// are known to exist.
+    pub(super) fn end(&mut self, continues: bool, is_behind: bool) -> Ask {
         *self = Self {
             pending: None,
             last_version: self.last_version,
             is_stale: false,
-            is_behind: is_behind || !is_attached || self.is_stale,
-            has_other_epoch: !is_attached,
+            is_behind: is_behind || !continues || self.is_stale,
+            needs_position: !continues,
             is_deferred: false,
         };
         self.ask_if(self.is_behind)

@@ -4,8 +4,8 @@
 //! that position, and the [roster] contains its user. A client that resumes also waits
 //! for [what it has missed](returning).
 //!
-//! In a namespace that only counts members there is no roster. A member is welcomed when the
-//! number of members is known, and receives a [sample](crowd).
+//! A member that is only counted is welcomed when the number of members is known, and receives a
+//! [sample](crowd).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,8 +33,8 @@ pub(crate) use fetch::Turn;
 #[derive(Debug, Default)]
 pub(crate) struct Presence {
     pub(crate) roster: Roster,
-    /// In place of the roster, if members are only counted. After a change of that rule, the members
-    /// of both kinds are here until the earlier ones have connected again.
+    /// The counted members. After a change of `presence`, members of both rules are here until the
+    /// earlier ones have connected again.
     crowd: Option<Crowd>,
     /// Clients that the owner has not confirmed yet. They are apart, because each publication visits the entrants.
     applicants: BTreeMap<ConnectionId, Entrant>,
@@ -74,7 +74,7 @@ impl Presence {
         id: Arc<str>,
         cursor: Option<Position>,
     ) {
-        self.crowd = None;
+        self.crowd.take_if(|crowd| !crowd.is_beyond_list);
         self.insert(connection, place, Some(User { id, info: None }), cursor);
     }
 
@@ -86,8 +86,35 @@ impl Presence {
         user: User,
         cursor: Option<Position>,
     ) {
-        self.crowd.get_or_insert_default().enter(connection, &user);
+        self.crowd(false).enter(connection, &user);
         self.insert(connection, place, Some(user), cursor);
+    }
+
+    /// A client that has [entered](Self::enter) gets no place in the list.
+    pub(super) fn count(&mut self, connection: ConnectionId, user: User) {
+        if let Some(mut entrant) = self.applicants.remove(&connection) {
+            self.crowd(true).enter(connection, &user);
+            (entrant.user, entrant.is_counted) = (Some(user), true);
+            self.entrants.insert(connection, entrant);
+        }
+    }
+
+    /// This gateway has no more members beyond the list.
+    pub(super) fn end_counting(&mut self) {
+        self.crowd.take_if(|crowd| crowd.is_beyond_list);
+    }
+
+    pub(super) fn keep_list(&mut self) -> Option<&Users> {
+        self.roster.fetch_once();
+        self.roster.view().map(|view| &**view)
+    }
+
+    fn crowd(&mut self, is_beyond_list: bool) -> &mut Crowd {
+        self.crowd
+            .take_if(|crowd| crowd.is_beyond_list != is_beyond_list);
+        let crowd = self.crowd.get_or_insert_default();
+        crowd.is_beyond_list = is_beyond_list;
+        crowd
     }
 
     /// A client watches the members.
@@ -119,9 +146,9 @@ impl Presence {
         }
     }
 
-    /// Whether members of this gateway know each other by a list.
+    /// Whether the channel has a list.
     pub(super) fn has_list(&self) -> bool {
-        self.crowd.is_none()
+        self.crowd.as_ref().is_none_or(|crowd| crowd.is_beyond_list)
     }
 
     /// Whether the owner must be asked for the number of members, by the query with this id.
@@ -129,9 +156,23 @@ impl Presence {
         self.crowd.as_mut().is_some_and(|crowd| crowd.ask(query))
     }
 
-    /// The owner has sent the number of members.
-    pub(super) fn set_total(&mut self, count: u32, stream: &Stream, steps: &mut Vec<Step>) {
-        if let Some(crowd) = &mut self.crowd {
+    /// The number of users in the list.
+    pub(super) fn listed(&self) -> Option<u32> {
+        self.roster.view().map(|view| view.len() as u32)
+    }
+
+    /// The owner has sent the number of members, of a channel with a list or of one without.
+    pub(super) fn set_total(
+        &mut self,
+        (count, has_list): (u32, bool),
+        stream: &Stream,
+        steps: &mut Vec<Step>,
+    ) {
+        if let Some(crowd) = self
+            .crowd
+            .as_mut()
+            .filter(|it| it.is_beyond_list == has_list)
+        {
             crowd.total = Some(count);
             self.welcome(stream, steps);
         }

@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use proto::position::{Epoch, Gap, Position};
+use proto::position::{Epoch, Gap, Offset, Position};
 use proto::publication::Publication;
 
 use super::stream::Stream;
@@ -53,7 +53,7 @@ impl Resumers {
         let Some(position) = stream.attached_position() else {
             return;
         };
-        self.answer(steps, |Resumer { worker, cursor }| {
+        self.answer(Offset::ZERO, steps, |Resumer { worker, cursor }| {
             if !stream.followers.confirmed().contains(worker) {
                 return None;
             }
@@ -68,7 +68,7 @@ impl Resumers {
 
     /// The owner has answered the cursor `asked` with a gap.
     pub(super) fn answer_with_gap(&mut self, asked: Position, gap: &Gap, steps: &mut Vec<Step>) {
-        self.answer(steps, |resumer| {
+        self.answer(Offset::ZERO, steps, |resumer| {
             branches::concerns(gap, asked, resumer.cursor).then_some(Resumption::Gap(*gap))
         });
     }
@@ -83,25 +83,38 @@ impl Resumers {
         let (Some(last), Some(position)) = (excerpt.publications.last(), stream.position()) else {
             return;
         };
-        let offset = last.offset;
-        let rest = stream
-            .window()
-            .since(Position { offset, ..position }, position);
-        self.answer(steps, |Resumer { cursor, .. }| {
-            Some(match (excerpt.after(cursor), &rest) {
-                ([], _) => return None,
-                (missed, _) if cursor.epoch != position.epoch => {
-                    up_to_branch(cursor.epoch, position.epoch, missed)
+        // The window has the joins and leaves too, so it provides all that it can.
+        let offset = stream.window().start(position.offset).min(last.offset);
+        let rest = (stream.window()).since(Position { offset, ..position }, position);
+        self.answer(offset, steps, |Resumer { cursor, .. }| {
+            let missed = excerpt.after(cursor);
+            let older = &missed[..missed.partition_point(|it| it.offset <= offset)];
+            let missed = match &rest {
+                _ if missed.is_empty() => return None,
+                Some(rest) => {
+                    let known = rest.partition_point(|it| it.offset <= cursor.offset);
+                    [older, &rest[known..]].concat()
                 }
-                (missed, Some(rest)) => Resumption::Whole([missed, rest].concat()),
+                None => missed.to_vec(),
+            };
+            Some(match rest {
+                _ if cursor.epoch != position.epoch => {
+                    up_to_branch(cursor.epoch, position.epoch, &missed)
+                }
+                Some(_) => Resumption::Whole(missed),
                 // The worker asks for the rest when its clients have room for it.
-                (missed, None) => Resumption::Part(missed.to_vec()),
+                None => Resumption::Part(missed),
             })
         });
     }
 
     /// Answers and removes the workers for which there is a resumption.
-    fn answer(&mut self, steps: &mut Vec<Step>, find: impl Fn(Resumer) -> Option<Resumption>) {
+    fn answer(
+        &mut self,
+        changes_after: Offset,
+        steps: &mut Vec<Step>,
+        find: impl Fn(Resumer) -> Option<Resumption>,
+    ) {
         self.0.retain(|resumer| {
             let Some(resumption) = find(*resumer) else {
                 return true;
@@ -110,6 +123,7 @@ impl Resumers {
                 worker: resumer.worker,
                 cursor: resumer.cursor,
                 resumption,
+                changes_after,
             });
             false
         });

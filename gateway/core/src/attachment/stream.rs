@@ -96,7 +96,7 @@ impl Stream {
         if let MissedPublications::Publications(publications) = missed
             && publications.last().map(|last| last.offset) == Some(position.offset)
         {
-            for publication in publications {
+            for publication in branches::dense_end(publications) {
                 self.store(publication, steps);
             }
         }

@@ -205,7 +205,7 @@ fn a_follow_of_an_attached_channel_is_confirmed_at_once() {
         Ask::No
     );
     assert_eq!(attachment.follow(W, FollowId(3), None, &mut steps), Ask::No);
-    assert_eq!(attachment.subscribers(), 2);
+    assert_eq!(attachment.state_numbers(false), (2, 0));
     assert_eq!(
         steps,
         [
@@ -332,6 +332,7 @@ fn resumed(steps: &[Step]) -> Vec<(u8, u64, String)> {
             worker,
             cursor,
             resumption,
+            ..
         } => {
             let given = match resumption {
                 Resumption::Whole(publications) => list(publications),
@@ -748,7 +749,7 @@ proptest! {
                     expected = gap.latest.offset.0 + 1;
                 }
                 Step::Attached { .. } | Step::Stored { .. } | Step::Delayed { .. } => {}
-                Step::Registered { .. } | Step::Welcome { .. } | Step::Refused { .. } | Step::Members { .. } => {
+                Step::Registered { .. } | Step::Displaced { .. } | Step::Welcome { .. } | Step::Refused { .. } | Step::Members { .. } => {
                     prop_assert!(false, "nobody is a member");
                 }
                 Step::Count { .. } => {

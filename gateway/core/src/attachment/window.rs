@@ -73,6 +73,12 @@ impl Window {
         *self = Self::default();
     }
 
+    /// The offset after which it has everything, up to `head`.
+    pub(super) fn start(&self, head: Offset) -> Offset {
+        let first = self.ring.front().filter(|_| !self.is_doubted);
+        first.map_or(head, |first| Offset(first.offset.0.saturating_sub(1)))
+    }
+
     /// Whether the channel has passed a cursor on its way to `head`, its position.
     pub(super) fn has_passed(&self, cursor: Position, head: Position) -> bool {
         let is_below = |end: &Position| end.epoch == cursor.epoch && cursor.offset < end.offset;

@@ -26,6 +26,8 @@ pub(super) enum Timer {
     Linger(ChannelAddress),
     /// A member has not reconnected.
     Exit(ChannelKey, ConnectionId),
+    /// The owner is asked for a place in a full list.
+    Room(ChannelKey),
     /// Repeat the query with this id.
     Query(u64),
     /// The pause before a query for a member list is over.

@@ -105,6 +105,8 @@ pub enum Effect {
     Probes(prober::Record),
     /// Count and log: a message is invalid.
     Malformed,
+    /// A channel has more members than a list can have, and its app has not expected that.
+    ListExceeded(ChannelKey),
     /// Log and count: this gateway was declared dead, and continues under a new
     /// incarnation. Requests that have not been sent yet must be dropped.
     Reborn {

@@ -7,6 +7,7 @@ mod delays;
 use std::time::Duration;
 
 use proto::channel::ChannelKey;
+use proto::format::Format;
 use proto::id::NodeId;
 use proto::message::{Joined, Leave, QueryAnswer, Request};
 use proto::position::Position;
@@ -121,9 +122,18 @@ impl Following<'_> {
             self.channels
                 .insert(&channel, Attachment::new(rules.is_cache));
         }
+        let is_exact = self.context.format >= Format::Four;
         self.change(&channel, |attachment, steps| {
-            attachment.follow(worker, follow, cursor, steps)
+            let ask = attachment.follow(worker, follow, cursor, steps);
+            // The join must be on its way before the subscriber is confirmed.
+            match is_exact && is_first && attachment.owes_occupancy() {
+                true => ask.or(attachment.refresh()),
+                false => ask,
+            }
         });
+        if let Some(attachment) = self.channels.get(channel.shard, &channel.key) {
+            self.joins.check_count(&channel, attachment);
+        }
         if !is_new && rules.source == (Source::Feed { is_on_demand: true }) {
             self.renew(channel.key);
         }
@@ -148,6 +158,14 @@ impl Following<'_> {
         };
         let was_followed = attachment.is_followed();
         attachment.unfollow(worker);
+        // Backends ask whether a channel is occupied. They do not ask that of users and feeds.
+        let rules = self.book.rules(&channel.key);
+        let is_asked =
+            rules.source == Source::Publishers && !rules.is_of_user() && !channel.key.is_internal();
+        if is_asked && !attachment.is_followed() && self.context.format >= Format::Four {
+            attachment.counting();
+            self.joins.check_occupancy(&channel, attachment);
+        }
         // The worker does not report that it has no subscribers any more.
         if attachment.is_followed() || !attachment.needs_sum() {
             self.joins.check_count(&channel, attachment);
@@ -188,6 +206,7 @@ impl Following<'_> {
         }
         self.channels.remove(channel);
         self.joins.recounts.remove(channel);
+        self.joins.due_recounts.remove(channel);
         let leave = Leave {
             shard,
             fence: self.context.owners[shard].fence,
@@ -204,6 +223,15 @@ impl Following<'_> {
         let channel = self.address(key);
         if let Some(attachment) = self.channels.get_mut(&channel) {
             attachment.set_count(worker, own.count, own.needs_sum);
+            self.joins.check_count(&channel, attachment);
+        }
+    }
+
+    /// Sets the number of this gateway's members beyond the list. The owner receives it after the next beat.
+    pub(super) fn set_counted(&mut self, key: ChannelKey, count: u32) {
+        let channel = self.address(key);
+        if let Some(attachment) = self.channels.get_mut(&channel) {
+            attachment.set_counted(count);
             self.joins.check_count(&channel, attachment);
         }
     }
@@ -246,7 +274,7 @@ impl Following<'_> {
             }
             (Subject::Total(channel), QueryAnswer::Channel(counts)) => {
                 self.update(channel.key, |attachment, steps| {
-                    attachment.set_total(counts.subscribers, steps)
+                    attachment.take_counts(&counts, steps)
                 });
             }
             (Subject::Roster(_) | Subject::Total(_), _) => {

@@ -7,7 +7,7 @@ use proto::id::ConnectionId;
 use proto::inspection::Question;
 use proto::message::{Message, QueryKind};
 use proto::position::Position;
-use proto::presence::Member;
+use proto::presence::{Member, Places, Promotion};
 use proto::shard::{Fence, ShardId};
 
 use crate::deliveries::Deliveries;
@@ -70,8 +70,8 @@ pub enum Input {
         key: ChannelKey,
         /// The connection and its user.
         member: Member,
-        /// The limit of users in the channel, if the app has a lower one than the server.
-        users_max: Option<u32>,
+        /// The list of the channel.
+        places: Places,
         /// The position from which it resumes.
         cursor: Option<Position>,
     },
@@ -83,8 +83,17 @@ pub enum Input {
         key: ChannelKey,
         /// The connection and its user.
         member: Member,
-        /// The limit of members, if the app has a lower one than the server.
-        users_max: Option<u32>,
+        /// The list of the channel.
+        places: Places,
+        /// What it does if it is counted at first.
+        promotion: Promotion,
+    },
+    /// The list of a channel has another length now.
+    Places {
+        /// The channel.
+        key: ChannelKey,
+        /// Its list.
+        places: Places,
     },
     /// A client wants to become a member of a channel whose members are only counted.
     Attend {

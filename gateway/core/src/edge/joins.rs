@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
+use proto::format::Format;
 use proto::id::NodeId;
 use proto::message::{Join, Request};
 use proto::quota::Quota;
@@ -299,6 +300,13 @@ impl Joins {
         }
     }
 
+    /// Plans a join that does not wait for a beat, if the owner is wrong about whether a channel is empty.
+    pub(super) fn check_occupancy(&mut self, channel: &ChannelAddress, attachment: &Attachment) {
+        if attachment.owes_occupancy() {
+            self.due_recounts.insert(channel.clone());
+        }
+    }
+
     /// Plans a join if the owner has an outdated number of subscribers.
     pub(super) fn check_count(&mut self, channel: &ChannelAddress, attachment: &Attachment) {
         if attachment.owes_count() {
@@ -355,20 +363,19 @@ impl Joins {
             .get_mut(&version)
             .expect("the caller has found it");
         let (channel, route) = (&pending.channel, &context.owners[pending.channel.shard]);
+        let (count, counted) = attachment.state_numbers(pending.is_repeated);
         let join = Join {
             shard: channel.shard,
             fence: route.fence,
             key: channel.key.clone(),
-            count: attachment.subscribers(),
+            count,
             since: attachment.asked_since(),
             version,
             is_counted: attachment.needs_sum(),
             bytes_max: context.bytes_max(allowance),
             is_signed: pending.is_signed,
+            counted: counted * u32::from(context.format >= Format::Four),
         };
-        if let Some(counting) = attachment.counting() {
-            counting.state(pending.is_repeated);
-        }
         if attachment.owes_count() {
             self.recounts.insert(channel.clone());
         }

@@ -5,8 +5,7 @@
 //! contradict a later exit. A restatement sends a few hundred members at a time, when the
 //! earlier ones have been answered, and only members that still exist.
 //!
-//! In a namespace that only counts members, owners receive the number of subscribers, and
-//! nothing about each member.
+//! Of [counted](super::rooms) members, owners receive only the number.
 //!
 //! Unlike interest, members need no digest in beats: each statement is repeated until it is
 //! answered, and its result is replicated.
@@ -16,8 +15,9 @@ use std::ops::Bound;
 
 use proto::channel::ChannelKey;
 use proto::id::ConnectionId;
-use proto::presence::{Member, User};
+use proto::presence::{Member, Places, Promotion, User};
 use proto::shard::Fence;
+use proto::time::Timestamp;
 
 use crate::memory::MEMBER_BYTES;
 use crate::step::Place;
@@ -39,19 +39,25 @@ pub(super) struct Members {
     has_stated: bool,
     /// The memory of the members whose clients are gone. Workers count the others.
     departed_bytes: usize,
+    /// The number of statements so far, and that number after the last part of a restatement.
+    statements: u64,
+    restated_until: u64,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Membership {
-    place: Place,
-    user: User,
-    users_max: Option<u32>,
+    pub(super) place: Place,
+    pub(super) user: User,
+    pub(super) places: Places,
     /// Whether an owner may have received it.
     is_stated: bool,
+    /// Whether an owner has accepted it.
+    pub(super) was_listed: bool,
     /// Whether its client waits for the list of users.
-    has_list: bool,
-    /// Whether its client is gone, and its grace runs.
-    has_departed: bool,
+    pub(super) has_list: bool,
+    pub(super) promotion: Promotion,
+    /// Set if its client is gone: the end of its grace.
+    pub(super) leaves_at: Option<Timestamp>,
 }
 
 impl Members {
@@ -59,42 +65,66 @@ impl Members {
         self.has_stated
     }
 
-    pub(super) fn contains(&self, member: &MemberKey) -> bool {
-        self.all.contains_key(member)
+    pub(super) fn get(&self, member: &MemberKey) -> Option<&Membership> {
+        self.all.get(member)
     }
 
-    /// The place of a member whose client only waits for the answer of the owner.
-    pub(super) fn without_list(&self, member: &MemberKey) -> Option<Place> {
-        let membership = self
-            .all
-            .get(member)
-            .filter(|membership| !membership.has_list);
-        membership.map(|membership| membership.place)
+    /// The number of members in a channel.
+    pub(super) fn count(&self, key: &ChannelKey) -> usize {
+        let at = |half| {
+            (
+                key.clone(),
+                ConnectionId {
+                    gateway: half,
+                    number: half,
+                },
+            )
+        };
+        self.all.range(at(0)..=at(u64::MAX)).count()
     }
 
+    /// Adds a member. One whose grace runs just stays, if it is the same user.
     pub(super) fn enter(
         &mut self,
         member: MemberKey,
         mut membership: Membership,
         uplink: &mut Uplink,
     ) {
+        if self
+            .get(&member)
+            .is_some_and(|it| it.user != membership.user)
+        {
+            self.exit(member.clone(), uplink);
+        }
+        if let Some(earlier) = self.all.remove(&member) {
+            self.departed_bytes -= earlier.departed_bytes();
+            membership.is_stated = earlier.is_stated;
+        }
+        self.all.insert(member.clone(), membership);
         if self.has_stated {
-            membership.state(&member, uplink);
+            self.enter_again(&member, uplink);
         } else {
             // A restatement sends the first member, because it also reports that all members
             // are known.
             self.restating = Some(Bound::Unbounded);
         }
-        let earlier = self.all.insert(member, membership);
-        self.departed_bytes -= earlier.map_or(0, |it| it.departed_bytes());
     }
 
-    /// The client of a member is gone, and may come back.
-    pub(super) fn begin_grace(&mut self, member: &MemberKey) {
-        if let Some(membership) = self.all.get_mut(member).filter(|it| !it.has_departed) {
-            membership.has_departed = true;
-            self.departed_bytes += membership.departed_bytes();
-        }
+    /// An owner has accepted a member. Returns whether it is the first one.
+    pub(super) fn accept(&mut self, member: &MemberKey) -> bool {
+        let membership = self.all.get_mut(member);
+        membership.is_some_and(|it| !std::mem::replace(&mut it.was_listed, true))
+    }
+
+    /// The client of a member is gone, and may come back until this time. `false`: there is no such member.
+    pub(super) fn begin_grace(&mut self, member: &MemberKey, end: Timestamp) -> bool {
+        let Some(membership) = self.all.get_mut(member) else {
+            return false;
+        };
+        self.departed_bytes -= membership.departed_bytes();
+        membership.leaves_at = Some(membership.leaves_at.map_or(end, |earlier| earlier.min(end)));
+        self.departed_bytes += membership.departed_bytes();
+        true
     }
 
     pub(super) fn departed_bytes(&self) -> usize {
@@ -105,18 +135,20 @@ impl Members {
     pub(super) fn enter_again(&mut self, member: &MemberKey, uplink: &mut Uplink) {
         if let Some(membership) = self.all.get_mut(member) {
             membership.state(member, uplink);
+            self.statements += 1;
         }
     }
 
-    /// Removes a member. Returns the place of its client.
-    pub(super) fn exit(&mut self, member: MemberKey, uplink: &mut Uplink) -> Option<Place> {
-        let membership = self.all.remove(&member)?;
+    /// Removes a member.
+    pub(super) fn exit(&mut self, member: MemberKey, uplink: &mut Uplink) -> Option<Membership> {
+        let mut membership = self.all.remove(&member)?;
         self.departed_bytes -= membership.departed_bytes();
-        if membership.is_stated {
+        if std::mem::take(&mut membership.is_stated) {
             let (key, connection) = member;
             uplink.state(Statement::Exit(key, connection));
+            self.statements += 1;
         }
-        Some(membership.place)
+        Some(membership)
     }
 
     /// Begins a restatement, unless the owner relies on the greeting for this shard.
@@ -134,7 +166,14 @@ impl Members {
 
     /// Continues the restatement as far as earlier statements have been answered.
     pub(super) fn continue_restating(&mut self, uplink: &mut Uplink, fence: Fence) {
-        let room = TOGETHER.saturating_sub(uplink.statements());
+        let waiting = uplink.statements();
+        // Joins and exits of a crowd can keep the uplink full. The restatement then takes half of it, or
+        // the owner would lack the earlier members for as long as that lasts.
+        let is_its_turn = self.statements.saturating_sub(waiting as u64) >= self.restated_until;
+        let room = match TOGETHER.saturating_sub(waiting) {
+            0 if is_its_turn => waiting,
+            room => room,
+        };
         let Some(from) = self.restating.take_if(|_| room > 0) else {
             return;
         };
@@ -144,7 +183,9 @@ impl Members {
         for (member, membership) in rest.by_ref().take(room) {
             membership.state(member, uplink);
             last = Some(member);
+            self.statements += 1;
         }
+        self.restated_until = self.statements;
         match rest.next().and(last) {
             Some(last) => self.restating = Some(Bound::Excluded(last.clone())),
             None => uplink.state(Statement::All(fence)),
@@ -153,26 +194,29 @@ impl Members {
 }
 
 impl Membership {
-    pub(super) fn new(place: Place, user: User, users_max: Option<u32>) -> Self {
+    pub(super) fn new(place: Place, user: User, places: Places) -> Self {
         Self {
             place,
             user,
-            users_max,
+            places,
             is_stated: false,
+            was_listed: false,
             has_list: true,
-            has_departed: false,
+            promotion: Promotion::Never,
+            leaves_at: None,
         }
     }
 
-    pub(super) fn without_list(self) -> Self {
+    pub(super) fn without_list(self, promotion: Promotion) -> Self {
         Self {
             has_list: false,
+            promotion,
             ..self
         }
     }
 
     fn departed_bytes(&self) -> usize {
-        usize::from(self.has_departed) * (MEMBER_BYTES + self.user.bytes())
+        usize::from(self.leaves_at.is_some()) * (MEMBER_BYTES + self.user.bytes())
     }
 
     fn state(&mut self, (key, connection): &MemberKey, uplink: &mut Uplink) {
@@ -181,6 +225,6 @@ impl Membership {
             connection: *connection,
             user: self.user.clone(),
         };
-        uplink.state(Statement::Enter(key.clone(), member, self.users_max));
+        uplink.state(Statement::Enter(key.clone(), member, self.places.most));
     }
 }

@@ -7,22 +7,18 @@ use proto::error::ErrorCode;
 use proto::id::{ClusterUuid, Incarnation, NodeRef};
 use proto::message::{
     JoinResult, MissedPublications, NodeBeat, PublishResult, Published, QueryAnswer, Refusal,
-    Replies, Reply, Request, StandingChanges, Subscribers,
+    Replies, Reply, Request, Since, StandingChanges, Subscribers,
 };
-use proto::position::Position;
 use proto::shard::{Fence, MapUpdate, ShardId};
 use proto::time::Timestamp;
 
 use super::allowances::RequestId;
-use super::context::ChannelAddress;
 use super::continuity::{self, ClusterChange};
 use super::following::Following;
 use super::passes::Kind;
-use super::presence::MemberKey;
 use super::{Edge, Effect};
 use crate::attachment::Attachment;
 use crate::branches;
-use crate::step::Step;
 use crate::uplink::{Settled, Ticket};
 
 /// After how long a node is asked again that does not know yet that it owns a shard.
@@ -84,6 +80,7 @@ impl Edge {
                             .update(key, |attachment, steps| attachment.counted(count, steps));
                     }
                 }
+                Reply::Attendance(sums) => self.attendance(now, &sums, effects),
                 Reply::Queried { id, result } => self.queried(now, from, id, result, effects),
                 Reply::Standings(changes) => self.standing_changes(now, from, changes, effects),
                 Reply::Renewed(renewed) => self.copying.renewed(now, &renewed),
@@ -256,72 +253,9 @@ impl Edge {
         match settled {
             Some(Settled::Publish(answer)) => self.probing.answer(now, answer, is_skipped, effects),
             Some(Settled::Entered(key, connection, result)) => {
-                self.entered(now, shard, (key, connection), result, effects)
+                self.entered(now, (key, connection), result, effects)
             }
             Some(Settled::Nothing) | None => {}
-        }
-    }
-
-    /// The owner has answered the join of a member.
-    fn entered(
-        &mut self,
-        now: Timestamp,
-        shard: ShardId,
-        member: MemberKey,
-        result: Result<Position, ErrorCode>,
-        effects: &mut Vec<Effect>,
-    ) {
-        let route = &self.owners[shard];
-        if let Some(place) = self.uplinks.members(shard).without_list(&member)
-            && result != Err(ErrorCode::UnknownOutcome)
-        {
-            // The session ends a membership that is refused.
-            let (key, connection) = member;
-            let result = result.map(drop);
-            let step = Step::Registered {
-                place,
-                connection,
-                result,
-            };
-            return effects.push(Effect::Step { key, step });
-        }
-        match result {
-            Ok(position) if self.uplinks.members(shard).contains(&member) => {
-                let (key, connection) = member;
-                self.following(now, effects)
-                    .update(key, |attachment, steps| {
-                        attachment.entered(connection, position, steps)
-                    });
-            }
-            Ok(_) => {}
-            // The owner no longer has the result. Repeating the join is harmless.
-            Err(ErrorCode::UnknownOutcome) => {
-                self.uplinks.change(now, route, effects, |uplink, members| {
-                    members.enter_again(&member, uplink)
-                });
-            }
-            // The owner gets an exit, because it may accept a later join that is already on its way.
-            Err(code) => {
-                let Some(place) = self.uplinks.change(now, route, effects, |uplink, members| {
-                    members.exit(member.clone(), uplink)
-                }) else {
-                    return;
-                };
-                let (key, connection) = member;
-                let channel = ChannelAddress { shard, key };
-                if let Some(attachment) = self.channels.get_mut(&channel) {
-                    attachment.exit(connection);
-                }
-                let step = Step::Refused {
-                    place,
-                    connection,
-                    code,
-                };
-                effects.push(Effect::Step {
-                    key: channel.key,
-                    step,
-                });
-            }
         }
     }
 
@@ -341,6 +275,8 @@ impl Edge {
             Ok(joined) if joined.fence < self.owners[channel.shard].floor => {}
             Ok(joined) => {
                 let attachment = self.channels.get(channel.shard, &channel.key);
+                let since = attachment.map_or(Since::Now, Attachment::asked_since);
+                let is_current = attachment.and_then(Attachment::asked) == Some(version);
                 if attachment.is_some_and(Attachment::has_cursors)
                     && !self.cluster.knows_table(now, from, effects)
                 {
@@ -350,7 +286,8 @@ impl Edge {
                     return joins.repeat_after(&mut context, version, SOON);
                 }
                 if let MissedPublications::Publications(publications) = &joined.missed
-                    && !branches::is_contiguous(publications)
+                    && is_current
+                    && !branches::is_in_order(since, publications)
                 {
                     return effects.push(Effect::Malformed);
                 }

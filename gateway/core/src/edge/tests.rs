@@ -27,6 +27,8 @@ use super::*;
 use crate::deliveries::Deliveries;
 use crate::step::{FollowId, Place};
 use crate::workers::WorkerId;
+use proto::id::ConnectionId;
+use proto::presence::Places;
 
 mod allowances;
 mod asking;
@@ -43,12 +45,19 @@ mod members;
 mod owners;
 mod probing;
 mod restating;
+mod rooms;
 mod shared;
 mod subscribers;
 mod windows;
 
 const FENCE: Fence = Fence(1);
 const W: WorkerId = WorkerId(0);
+
+/// The list of an app with `users_max`.
+const CAPACITY: Places = Places {
+    most: None,
+    counts_rest: false,
+};
 
 fn node(id: &str) -> NodeRef {
     NodeRef {
@@ -451,6 +460,6 @@ fn channels_count_while_they_are_followed_and_linger_only_within_their_share() {
     let followed = bench.edge.channels.followed_bytes();
     assert_eq!((followed, bench.edge.channels()), (0, 1));
     // The timer of the lingering channel, and the table of joins.
-    assert!(bench.edge.memory() < crate::memory::EDGE_CHANNEL_BYTES);
+    assert!(bench.edge.memory() < shares.lingering_bytes);
     bench.edge.check_invariants();
 }

@@ -105,6 +105,7 @@ impl Hub {
             subscriber,
             cursor,
             told: true,
+            changes_after: cursor.offset,
             stage: Stage::IsFull,
         });
         self.connections[connection.0 as usize][at] = Subscription {
@@ -155,6 +156,7 @@ impl Hub {
         }
         let (recipient, cursor) = (one.subscriber.recipient(), one.cursor);
         (one.stage, one.cursor, one.told) = (Stage::Asks, position, true);
+        one.changes_after = position.offset;
         // Publications that wait for a sweep are older than the member list it receives.
         let is_live = channel.position == Some(position) && !sweeps(index);
         if is_live {
@@ -184,6 +186,16 @@ impl Hub {
             let one = &mut self.channels[index.0 as usize].resuming[link.slot as usize];
             one.cursor = cursor;
             one.stage = if enters { Stage::Enters } else { Stage::Asks };
+        }
+    }
+
+    /// A connection that still waits for missed publications gets no join or leave up to this offset.
+    pub fn begin_changes(&mut self, connection: ConnectionIndex, key: &ChannelKey, after: Offset) {
+        if let Some(index) = self.index(key)
+            && let Some((_, link)) = self.link(connection, index)
+            && link.list == List::Resuming
+        {
+            self.channels[index.0 as usize].resuming[link.slot as usize].changes_after = after;
         }
     }
 
@@ -319,10 +331,14 @@ impl Hub {
         count: usize,
         meant: impl Fn(Position) -> bool,
     ) -> Vec<ResumedSubscriber> {
-        let resuming = &self.channels[index.0 as usize].resuming;
-        let able = resuming.iter().filter(|one| one.asks());
+        let channel = &self.channels[index.0 as usize];
+        let position = channel.position.map_or(Offset::ZERO, |it| it.offset);
+        let able = channel.resuming.iter().filter(|one| one.asks());
         let meant = able.filter(|resuming| meant(resuming.cursor));
-        meant.take(count).map(Resuming::returned).collect()
+        meant
+            .take(count)
+            .map(|one| one.returned(position))
+            .collect()
     }
 
     /// A waiting connection receives everything after the channel's position from now on.

@@ -12,7 +12,7 @@ use proto::channel::{ChannelKey, ChannelName};
 use proto::content::Content;
 use proto::outcome::Operation;
 use proto::position::Position;
-use proto::presence::User;
+use proto::presence::{Promotion, User};
 use proto::rules::{ChannelRules, RuleBook};
 use proto::time::Timestamp;
 
@@ -110,7 +110,11 @@ pub enum Action {
     Join(Subscription, User),
     /// Become a member of a channel without its list of users. [`Notice::Entered`](super::Notice::Entered)
     /// or [`Notice::NotJoined`](super::Notice::NotJoined) follows. [`Self::Unsubscribe`] ends it.
-    Enter(Authorization<Subscribe>, User),
+    Enter(Authorization<Subscribe>, User, Promotion),
+    /// Be counted among the members of a channel, and never listed. [`Self::Unsubscribe`] ends it.
+    Attend(Authorization<Subscribe>),
+    /// Receive the joins and leaves of a subscribed channel from now on.
+    Listen(ChannelName),
     /// The client has proved to be the user of this channel. The channel is acknowledged as soon as the
     /// backend can reach the client, and its steps pass [`Session::filter`](super::Session::filter).
     Identify(ChannelName),
@@ -125,6 +129,8 @@ pub enum Action {
     Receive(Bytes),
     /// End a subscription, if there is one. The worker goes on following the channel of the user.
     Unsubscribe(ChannelName),
+    /// End a subscription that the client is going to repeat. Its membership waits for that.
+    Interrupt(ChannelName),
     /// Report when users go online or offline.
     Watch {
         /// The channel of the client's own user, who is online.
@@ -183,6 +189,8 @@ pub struct Subscription {
     /// Whether each broadcast passes [`Session::filter`](super::Session::filter). If not, the
     /// worker writes the shared bytes.
     pub is_filtered: bool,
+    /// Whether it receives joins and leaves, although it gets no list.
+    pub is_listener: bool,
     /// Whether the client resumes.
     pub recover: Recover,
     /// Returns with the acknowledgement.
@@ -236,11 +244,23 @@ impl Context<'_> {
         self.writes.has_queued = true;
     }
 
+    /// Queues bytes that many clients receive, and that are no message.
+    pub fn send_shared(&mut self, frame: &SharedFrame) {
+        (self.output).push_shared(frame, self.deflater.as_deref_mut(), self.now);
+        self.writes.has_queued = true;
+    }
+
     /// Queues a ping or a pong. It is written during a suspension too, so it must say nothing about
     /// any channel.
     pub fn send_keepalive(&mut self, bytes: Bytes) {
         self.output.push_keepalive(bytes, self.now);
         self.writes.has_queued = true;
+    }
+
+    /// Whether the client's socket has been full since the last call, so that a ping may wait in a queue: in
+    /// the outbox, or in the kernel. A client that reads nothing is closed for the age of its outbox.
+    pub fn may_be_reading(&mut self) -> bool {
+        self.output.take_was_blocked()
     }
 
     /// Whether all output except keep-alives waits, because the standing of the user is not known.
@@ -419,6 +439,7 @@ impl Subscription {
             authorization,
             encoding,
             is_filtered: false,
+            is_listener: false,
             recover: Recover::No,
             request: None,
         }

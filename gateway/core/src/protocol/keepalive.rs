@@ -9,7 +9,7 @@ use super::{Action, Activity, Close, CloseReason, Context};
 use crate::websocket::PING;
 
 /// How long a client can take to answer a ping.
-const PONG_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const PONG_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long one direction of a connection can be quiet before the server sends a ping frame.
 /// Proxies and load balancers close connections after a quiet minute.
@@ -31,6 +31,10 @@ impl Keepalive {
         let activity = context.activity();
         let is_silent = self.until_silent(timeout, &activity).is_zero();
         if is_silent && self.unanswered_since(&activity).is_some() {
+            if context.may_be_reading() {
+                self.pinged_at = Some(activity.now);
+                return false;
+            }
             let message = format!("no answer to a ping within {} s", PONG_TIMEOUT.as_secs());
             context.act(Action::Close(Close::new(CloseReason::PongMissing, message)));
             return false;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use proto::channel::ChannelName;
 use proto::error::ErrorCode;
 use proto::position::Position;
-use proto::presence::Users;
+use proto::presence::{MemberKind, Users};
 
 use super::{Opaque, RequestId};
 use crate::broadcast::Broadcast;
@@ -26,7 +26,7 @@ pub enum Notice<'a> {
         count: Option<u32>,
     },
     /// The client is a member of this channel, without a subscription.
-    Entered(&'a ChannelName),
+    Entered(&'a ChannelName, MemberKind),
     /// The client could not become a member of a channel, or could not rewind it.
     NotJoined {
         /// The channel.

@@ -105,6 +105,7 @@ impl Channels {
             ref authorization,
             encoding,
             is_filtered,
+            is_listener,
             recover,
             request,
         } = subscription;
@@ -132,7 +133,11 @@ impl Channels {
             cursor: subscription.cursor(),
             positions: recover != Recover::No,
             enters: member.is_some() || matches!(past, Past::Awaited(..)),
-            role: member.map_or(Role::Subscriber, |_| Role::Member),
+            role: match member {
+                Some(_) => Role::Member,
+                None if is_listener => Role::Listener,
+                None => Role::Subscriber,
+            },
             view: View {
                 encoding,
                 is_filtered,
@@ -373,7 +378,7 @@ impl Channels {
     ) {
         if let Some(count) = self.counting.total(key)
             && let Some(connection) = clients.connection(index)
-            && is_counted(connection.app(), &self.rules(key))
+            && (is_counted(connection.app(), &self.rules(key)) || self.is_beyond_list(index, key))
         {
             clients.notify(
                 &self.hub,
@@ -384,6 +389,11 @@ impl Channels {
                 },
             );
         }
+    }
+
+    fn is_beyond_list(&self, index: ConnectionIndex, key: &ChannelKey) -> bool {
+        let recipient = self.hub.recipient(index, key);
+        self.rules(key).presence.is_some() && recipient.is_some_and(|it| !it.role.gets_changes())
     }
 
     /// Sends the retained publication of a cache channel after an acknowledgement.

@@ -13,7 +13,7 @@ use proto::channel::{ChannelKey, ChannelName};
 use proto::id::ConnectionId;
 use proto::outcome::{Operation, Outcome};
 use proto::position::Position;
-use proto::presence::User;
+use proto::presence::{Promotion, User};
 use proto::time::Timestamp;
 use slab::Slab;
 
@@ -38,7 +38,7 @@ mod observing;
 mod sessions;
 mod turns;
 
-pub(super) use closing::CLIENT_CLOSED;
+pub(super) use closing::{CLIENT_CLOSED, SHUTDOWN};
 use identifying::Users;
 use memory::Sizes;
 pub(super) use observing::Ending;
@@ -81,9 +81,12 @@ pub(super) struct Clients<S> {
 pub(super) enum Task {
     Subscribe(Subscription),
     Join(Subscription, User),
-    Enter(ChannelName, User),
+    Enter(ChannelName, User, Promotion),
+    Attend(ChannelName),
+    Listen(ChannelName),
     Identify(ChannelName),
-    Unsubscribe(ChannelName),
+    /// With whether the client is going to subscribe again.
+    Unsubscribe(ChannelName, bool),
     Watch(Watchlist),
     /// The session waits no longer, and the client has sent more.
     HeldCommand,
@@ -93,6 +96,8 @@ pub(super) enum Task {
     CatchUp,
     /// The app of the client has begun to count subscribers.
     Recount(Arc<App>),
+    /// The lists of the client's app have another length.
+    Relist,
     /// A timer of the client may be due earlier than planned.
     Schedule,
     /// The session has ended.
@@ -344,7 +349,7 @@ impl<S: io::Write> Clients<S> {
         channel: &ChannelName,
     ) -> bool {
         let mut latest = self.tasks.iter().rev().take_while(|(of, _)| *of == index);
-        latest.any(|(_, task)| matches!(task, Task::Unsubscribe(ended) if ended == channel))
+        latest.any(|(_, task)| matches!(task, Task::Unsubscribe(ended, _) if ended == channel))
     }
 
     pub(super) fn has_tasks(&self) -> bool {

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use proto::namespace::Slow;
 use proto::position::{Offset, Position};
+use proto::publication::Body;
 
 use super::channels::Channels;
 use super::client::{OpenClient, Stage};
@@ -21,7 +22,7 @@ use crate::fanout::Slice;
 use crate::hub::{Recipient, Role};
 use crate::outbox::Outbox;
 use crate::output::{Sent, Write};
-use crate::protocol::{Encoded, Notice, Progress};
+use crate::protocol::{Close, CloseReason, Encoded, Notice, Progress};
 use crate::workers::ConnectionIndex;
 
 /// The parts that a delivery changes.
@@ -45,6 +46,11 @@ pub(super) enum Cause {
 }
 
 impl Cause {
+    /// Whether the gateway was so far behind that the owner had only a blank for a join.
+    fn has_lost_changes(self, broadcast: &Broadcast) -> bool {
+        matches!(self, Self::Published { .. }) && broadcast.body() == Some(&Body::Blank)
+    }
+
     /// Whether a publication waits until the client has read what is in its outbox.
     fn postpones(
         self,
@@ -125,6 +131,13 @@ impl<S: io::Write> Delivery<'_, S> {
         let (now, room) = (self.clients.now, self.clients.config.outbox_bytes_max / 2);
         let is_direct = cause == Cause::Published { is_direct: true };
         for (at, broadcast) in broadcasts.iter().enumerate() {
+            if broadcast.is_about_members() && !recipient.role.gets_changes() {
+                continue;
+            }
+            if recipient.role == Role::Listener && cause.has_lost_changes(broadcast) {
+                let message = "joins and leaves were lost; connect again";
+                return (self.clients).close(index, &Close::new(CloseReason::GoingAway, message));
+            }
             let Some((client, deflater)) = self.clients.recipient(index) else {
                 return;
             };
@@ -253,7 +266,8 @@ impl<S: io::Write> Delivery<'_, S> {
             view,
             ..
         } = recipient;
-        if self.clients.connection(index).is_none() {
+        let is_unwanted = broadcast.is_about_members() && !recipient.role.gets_changes();
+        if is_unwanted || self.clients.connection(index).is_none() {
             return;
         }
         if recipient.role == Role::Watcher {

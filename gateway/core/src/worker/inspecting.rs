@@ -103,7 +103,7 @@ impl<S: io::Write> Worker<S> {
         let client = clients.get(index)?;
         let open = client.open()?;
         let app = &open.connection.app().id;
-        let is_lagging = client.output.is_blocked || client.is_behind;
+        let is_lagging = client.output.is_blocked() || client.is_behind;
         let (only, most) = match selection {
             Selection::Of(subject, _) if !clients.belongs_to(index, subject) => return None,
             Selection::Of(Subject::Connection(_), only) => (only.as_ref(), CHANNELS_OF_ONE_MAX),

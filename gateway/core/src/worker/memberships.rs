@@ -21,7 +21,23 @@ struct Membership {
     bytes: u32,
     /// The part that its user will take in the channel's list. Until the welcome, no list counts it.
     awaited_bytes: u32,
-    is_registered: bool,
+    way: Way,
+}
+
+/// How a client has become a member.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Way {
+    /// With a subscription, which begins with the list.
+    Subscribed,
+    Registered,
+    /// Registered, and never listed.
+    Attending,
+}
+
+impl Membership {
+    fn is_registered(&self) -> bool {
+        self.way != Way::Subscribed
+    }
 }
 
 impl Memberships {
@@ -30,9 +46,9 @@ impl Memberships {
         index: ConnectionIndex,
         key: &ChannelKey,
         user: &User,
-        is_registered: bool,
+        way: Way,
     ) {
-        let awaited_bytes = if is_registered { 0 } else { user.bytes() };
+        let awaited_bytes = usize::from(way == Way::Subscribed) * user.bytes();
         let bytes = MEMBER_BYTES + user.bytes() + awaited_bytes;
         self.bytes += bytes;
         // Most clients have only one.
@@ -41,7 +57,7 @@ impl Memberships {
             key: key.clone(),
             bytes: bytes as u32,
             awaited_bytes: awaited_bytes as u32,
-            is_registered,
+            way,
         });
     }
 
@@ -56,7 +72,12 @@ impl Memberships {
     }
 
     pub(super) fn is_registered(&self, index: ConnectionIndex, key: &ChannelKey) -> bool {
-        self.of(index).any(|it| it.is_registered && it.key == *key)
+        self.of(index)
+            .any(|it| it.is_registered() && it.key == *key)
+    }
+
+    pub(super) fn ways(&self, index: ConnectionIndex) -> impl Iterator<Item = (&ChannelKey, Way)> {
+        self.of(index).map(|it| (&it.key, it.way))
     }
 
     /// Returns whether the membership was registered.
@@ -67,7 +88,7 @@ impl Memberships {
         let mut was_registered = false;
         for ended in own.extract_if(.., |it| it.key == *key) {
             self.bytes -= ended.bytes as usize;
-            was_registered |= ended.is_registered;
+            was_registered |= ended.is_registered();
         }
         if own.is_empty() {
             self.by_client.remove(&index);
@@ -82,7 +103,7 @@ impl Memberships {
     ) -> impl Iterator<Item = ChannelKey> + use<> {
         self.bytes -= self.bytes_of(index);
         let own = self.by_client.remove(&index).into_iter().flatten();
-        own.filter(|it| it.is_registered).map(|it| it.key)
+        own.filter(Membership::is_registered).map(|it| it.key)
     }
 
     pub(super) fn bytes(&self) -> usize {

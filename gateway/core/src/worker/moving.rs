@@ -72,7 +72,7 @@ impl MoveOrder {
         };
         let opened_at = open.connection.opened_at();
         opened_at < self.connected_before
-            && !client.output.is_blocked
+            && !client.output.is_blocked()
             && !client.output.is_held()
             && open
                 .session

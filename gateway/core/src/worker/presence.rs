@@ -11,29 +11,60 @@ use proto::id::ConnectionId;
 use proto::message::MissedPublications;
 use proto::namespace;
 use proto::position::Position;
-use proto::presence::{Member, User, Users};
+use proto::presence::{Member, MemberKind, Places, Promotion, User, Users};
 
 use super::beginnings::{Beginning, Past};
 use super::channels::Channels;
-use super::clients::{Clients, Departure};
+use super::clients::{Clients, Departure, SHUTDOWN};
 use super::delivery::{Cause, Delivery};
-use super::memberships::Memberships;
+use super::memberships::{Memberships, Way};
 use super::resuming::Replay;
 use super::rewinding;
+use crate::access::admits_streams;
 use crate::broadcast::Broadcast;
 use crate::edge;
 use crate::hub::{Hub, NewMember, ResumedSubscriber, Role, Subscribed};
-use crate::protocol::{Acknowledgement, CloseReason, Notice, Recover, Subscription};
+use crate::protocol::{Acknowledgement, Close, CloseReason, Notice, Recover, Subscription};
 use crate::retained::Retained;
 use crate::step::Place;
 use crate::workers::ConnectionIndex;
 
-/// How long a client that lost its connection may take to reconnect before others see that
-/// it has left.
-const GRACE: Duration = Duration::from_secs(1);
+/// How long a client whose connection has ended may take to reconnect, before others see that it has
+/// left. pusher-js pauses for a second, and a page needs time to load.
+const GRACE: Duration = Duration::from_secs(3);
+/// The grace of a client that the server has asked to return. It may also need new signatures.
+const GRACE_OF_ASKED: Duration = Duration::from_secs(10);
+/// The grace of a client whose access has ended.
+const GRACE_OF_BANNED: Duration = Duration::from_secs(1);
 
-/// The grace of a client that the gateway has moved. It also has to get new signatures.
-const GRACE_OF_MOVED: Duration = Duration::from_secs(10);
+/// The grace for the end of a connection with this label.
+fn grace_after(label: &str) -> Option<Duration> {
+    use CloseReason as R;
+    match R::ALL.into_iter().find(|reason| reason.label() == label) {
+        // Its memory is needed now.
+        Some(R::Full) => None,
+        Some(
+            R::Terminated
+            | R::TokenRevoked
+            | R::Blocked
+            | R::Unauthorized
+            | R::UnknownApp
+            | R::AppDisabled,
+        ) => Some(GRACE_OF_BANNED),
+        Some(
+            R::GoingAway
+            | R::Restarting
+            | R::Rebalanced
+            | R::TokenExpired
+            | R::StandingUnknown
+            | R::KeysUnavailable
+            | R::Unacknowledged
+            | R::OverCapacity,
+        ) => Some(GRACE_OF_ASKED),
+        None if label == SHUTDOWN => Some(GRACE_OF_ASKED),
+        _ => Some(GRACE),
+    }
+}
 
 /// The memberships of a worker's clients.
 #[derive(Debug, Default)]
@@ -67,7 +98,7 @@ impl Presence {
             Some((key, _)) => key,
         };
         clients.set_pending(index);
-        self.memberships.insert(index, &key, &user, false);
+        self.memberships.insert(index, &key, &user, Way::Subscribed);
         if !matches!(subscription.recover, Recover::Rewind(_))
             || subscription.authorization.rights().past.is_err()
         {
@@ -88,7 +119,6 @@ impl Presence {
         let Some(connection) = clients.connection(index) else {
             return;
         };
-        let users_max = connection.app().bounds.users_max;
         let member = Member {
             connection: connection.id(),
             user,
@@ -111,29 +141,43 @@ impl Presence {
                 place,
                 key,
                 member,
-                users_max,
+                places: connection.app().places(&rules),
                 cursor,
             },
         });
     }
 
-    /// A client wants to become a member of a channel, and needs no list of its users.
+    /// A client wants to become a member of a channel, and needs no list of its users. Without a user it
+    /// is only counted.
     pub(super) fn register<S: io::Write>(
         &mut self,
         clients: &Clients<S>,
+        channels: &Channels,
         index: ConnectionIndex,
         channel: ChannelName,
-        user: User,
+        user: Option<(User, Promotion)>,
     ) {
         let Some(connection) = clients.connection(index) else {
             return;
         };
         let (key, worker) = (connection.key(channel), clients.worker);
-        self.memberships.insert(index, &key, &user, true);
+        let rules = channels.rules(&key);
+        let (way, places, (user, promotion)) = match user {
+            Some(user) => (Way::Registered, connection.app().places(&rules), user),
+            // Such a channel counts its subscribers.
+            None if rules.presence == Some(namespace::Presence::Count) => return,
+            None => (
+                Way::Attending,
+                Places::NONE,
+                (User::default(), Promotion::Never),
+            ),
+        };
+        self.memberships.insert(index, &key, &user, way);
         self.changes.push_back(edge::Input::Register {
             place: Place { worker, index },
             key,
-            users_max: connection.app().bounds.users_max,
+            places,
+            promotion,
             member: Member {
                 connection: connection.id(),
                 user,
@@ -148,7 +192,7 @@ impl Presence {
         hub: &Hub,
         index: ConnectionIndex,
         key: &ChannelKey,
-        result: Result<(), ErrorCode>,
+        result: Result<MemberKind, ErrorCode>,
     ) {
         let (channel, request) = (&key.channel, None);
         let notice = result.map_or_else(
@@ -157,10 +201,38 @@ impl Presence {
                 code,
                 request,
             },
-            |()| Notice::Entered(channel),
+            |kind| Notice::Entered(channel, kind),
         );
         if self.memberships.is_registered(index, key) {
             clients.notify(hub, index, notice);
+        }
+    }
+
+    /// The app of a client has another `listed_max`, or none.
+    pub(super) fn relist<S: io::Write>(
+        &mut self,
+        clients: &mut Clients<S>,
+        channels: &Channels,
+        index: ConnectionIndex,
+    ) {
+        let Some(app) = clients.connection(index).map(|it| it.app()) else {
+            return;
+        };
+        let mut is_admitted = true;
+        for (key, way) in self.memberships.ways(index) {
+            let rules = channels.rules(key);
+            match way {
+                Way::Subscribed => {}
+                Way::Registered => self.changes.push_back(edge::Input::Places {
+                    key: key.clone(),
+                    places: app.places(&rules),
+                }),
+                Way::Attending => is_admitted &= admits_streams(app, &rules),
+            }
+        }
+        if !is_admitted {
+            let message = "the app no longer has listed_max, so presence channels need a WebSocket";
+            clients.close_in_turn(index, Close::new(CloseReason::GoingAway, message));
         }
     }
 
@@ -185,13 +257,14 @@ impl Presence {
         });
     }
 
-    /// A client is about to unsubscribe. Ends its membership, if it has one.
+    /// A client is about to unsubscribe. Ends its membership, if it has one. `is_repeated`: it is going to
+    /// subscribe again, which then causes neither a leave nor a join.
     pub(super) fn exit(
         &mut self,
         channels: &Channels,
-        index: ConnectionIndex,
-        connection: ConnectionId,
+        (index, connection): (ConnectionIndex, ConnectionId),
         key: &ChannelKey,
+        is_repeated: bool,
     ) {
         if self.memberships.remove(index, key)
             || channels.hub.has(index, key) && channels.rules(key).has_roster()
@@ -199,7 +272,7 @@ impl Presence {
             self.changes.push_back(edge::Input::Exit {
                 key: key.clone(),
                 connection,
-                grace: None,
+                grace: is_repeated.then_some(GRACE_OF_ASKED),
             });
         }
     }
@@ -211,12 +284,7 @@ impl Presence {
         index: ConnectionIndex,
         departure: &Departure,
     ) {
-        let grace = match departure.reason {
-            reason if reason == CloseReason::Rebalanced.label() => Some(GRACE_OF_MOVED),
-            // Its memory is needed now.
-            reason if reason == CloseReason::Full.label() => None,
-            _ => Some(GRACE),
-        };
+        let grace = grace_after(departure.reason);
         for key in self.memberships.remove_all(index) {
             // A client that returns has another connection, so only users are worth waiting for.
             let grace = grace.filter(|_| !key.channel.kind().lists_connections());
@@ -228,10 +296,7 @@ impl Presence {
             });
         }
         for (key, is_watcher) in channels.hub.channels_of(index) {
-            let rules = channels.rules(key);
-            if rules.has_roster() && !is_watcher {
-                // Members that are only counted leave without notice to others.
-                let grace = grace.filter(|_| rules.presence != Some(namespace::Presence::Count));
+            if channels.rules(key).has_roster() && !is_watcher {
                 let (key, connection) = (key.clone(), departure.connection);
                 self.changes.push_back(edge::Input::Exit {
                     key,
@@ -278,7 +343,7 @@ impl Welcome {
         let sweeps = |channel| fanout.is_busy(channel);
         let Some(NewMember {
             channel,
-            recipient,
+            mut recipient,
             cursor,
             is_live,
         }) = hub.welcome(index, key, self.position, sweeps)
@@ -289,6 +354,10 @@ impl Welcome {
         let bytes = self.users.bytes();
         if recipient.role == Role::Member && delivery.clients.has_no_room_for(bytes) {
             return delivery.clients.close_for_memory(index, bytes);
+        }
+        if self.count.is_some() && recipient.role == Role::Member {
+            recipient.role = Role::Subscriber;
+            hub.set_role(index, key, recipient.role);
         }
         if !is_live && !fanout.is_busy(channel) {
             delivery.channels.ask_to_resume(key.clone());
@@ -308,15 +377,13 @@ impl Welcome {
                 self.users.contains(user),
             );
         } else {
-            self.send_to_member(
-                delivery,
-                key,
-                ResumedSubscriber {
-                    recipient,
-                    cursor,
-                    told: true,
-                },
-            );
+            let member = ResumedSubscriber {
+                recipient,
+                cursor,
+                told: true,
+                changes_after: self.position.offset,
+            };
+            self.send_to_member(delivery, key, member);
         }
         delivery.clients.set_pending(index);
     }

@@ -1,13 +1,13 @@
 //! Clients that resume a channel: each receives the publications that it missed, and then
 //! the same as all other subscribers. The hub knows which of them wait.
 
+use std::borrow::Cow;
 use std::io;
 use std::sync::Arc;
 
 use proto::channel::ChannelKey;
-use proto::namespace::Presence;
-use proto::position::{Epoch, Gap, GapReason, Position};
-use proto::publication::Publication;
+use proto::position::{Epoch, Gap, GapReason, Offset, Position};
+use proto::publication::{Body, Publication};
 use proto::rules::ChannelRules;
 
 use super::beginnings::Past;
@@ -32,29 +32,58 @@ pub(super) struct Replay<'a> {
 }
 
 impl Replay<'_> {
-    fn broadcasts(&self, rules: &ChannelRules<'_>) -> Vec<Arc<Broadcast>> {
+    /// Leaves out blanks, and the joins and leaves up to an offset. The last entry stays as a blank, for
+    /// its position.
+    fn broadcasts(&self, rules: &ChannelRules<'_>, changes_after: Offset) -> Vec<Arc<Broadcast>> {
         let positions = branches::positions(self.first, self.latest, self.publications);
+        let last = self.publications.last().map(|last| last.offset);
         let broadcast = |(publication, position): (&Arc<Publication>, Position)| {
-            // A gateway with another configuration may have reported members.
-            let publication = match (publication.change(), rules.presence) {
-                (Some(_), Some(Presence::Count)) => Arc::new(publication.blank()),
-                _ => Arc::clone(publication),
+            let is_hidden = match publication.body {
+                _ if rules.is_of_user() => false,
+                Body::Member(_) => publication.offset <= changes_after,
+                Body::Blank => true,
+                _ => false,
             };
-            Arc::new(
-                Broadcast::publication(self.key.clone(), position.epoch, publication).under(rules),
-            )
+            let publication = match is_hidden {
+                false => Arc::clone(publication),
+                true if Some(publication.offset) == last => Arc::new(publication.blank()),
+                true => return None,
+            };
+            let broadcast = Broadcast::publication(self.key.clone(), position.epoch, publication);
+            Some(Arc::new(broadcast.under(rules)))
         };
-        self.publications
-            .iter()
-            .zip(positions)
-            .map(broadcast)
-            .collect()
+        let all = self.publications.iter().zip(positions);
+        all.filter_map(broadcast).collect()
     }
+}
+
+/// Whether a subscriber is owed joins or leaves that may be missing among these publications.
+fn lacks_changes(
+    subscriber: &ResumedSubscriber,
+    publications: &[Arc<Publication>],
+    complete_after: Offset,
+) -> bool {
+    let owed_after = subscriber.cursor.offset.max(subscriber.changes_after);
+    let rest = &publications[publications.partition_point(|it| it.offset <= owed_after)..];
+    subscriber.told
+        && subscriber.recipient.role.gets_changes()
+        && !rest.is_empty()
+        && owed_after < complete_after
+        && {
+            let whole = branches::whole_after(owed_after, rest);
+            whole < rest.len() && owed_after.0 + (whole as u64) < complete_after.0
+        }
 }
 
 impl<S: io::Write> Delivery<'_, S> {
     /// The edge returns what was missed by clients at `cursor` or, in the same epoch, after it.
-    pub(super) fn resume(&mut self, key: &ChannelKey, cursor: Position, resumption: &Resumption) {
+    pub(super) fn resume(
+        &mut self,
+        key: &ChannelKey,
+        cursor: Position,
+        resumption: &Resumption,
+        changes_after: Offset,
+    ) {
         let Channels { hub, fanout, .. } = &mut *self.channels;
         // A waiting member has these changes already, and the sweep would repeat them. The edge is
         // asked again after it.
@@ -76,6 +105,19 @@ impl<S: io::Write> Delivery<'_, S> {
         if ask {
             self.channels.ask_to_resume(key.clone());
         }
+        let is_room = !self.channels.rules(key).is_of_user();
+        // After any other gap, the edge sends members the difference between their list and the new one.
+        let (outdated, back): (Vec<_>, Vec<_>) = back.into_iter().partition(|one| match &given {
+            ResumeOutcome::Publications(all) => is_room && lacks_changes(one, all, changes_after),
+            ResumeOutcome::Gap(gap) => {
+                is_room && gap.reason == GapReason::Expired && one.recipient.role == Role::Member
+            }
+        });
+        for member in outdated {
+            let message = "reading too slowly: the list of members is out of date";
+            let (hub, index) = (&self.channels.hub, member.recipient.connection);
+            self.clients.cut_off(hub, index, message.into());
+        }
         match given {
             ResumeOutcome::Publications(publications) => {
                 let replay = Replay {
@@ -86,24 +128,7 @@ impl<S: io::Write> Delivery<'_, S> {
                 };
                 self.replay(&replay, &back, Cause::Missed);
             }
-            ResumeOutcome::Gap(gap) => {
-                // Members with a list have missed its changes, and need a new one. After any other
-                // gap the edge sends them the difference.
-                let is_list_outdated = gap.reason == GapReason::Expired
-                    && self.channels.rules(key).presence == Some(Presence::List);
-                let (outdated, others): (Vec<_>, Vec<_>) = back
-                    .into_iter()
-                    .partition(|one| is_list_outdated && one.recipient.role == Role::Member);
-                for member in outdated {
-                    let message = "reading too slowly: the list of members is out of date";
-                    self.clients.cut_off(
-                        &self.channels.hub,
-                        member.recipient.connection,
-                        message.into(),
-                    );
-                }
-                self.announce_gap(key, &others, gap);
-            }
+            ResumeOutcome::Gap(gap) => self.announce_gap(key, &back, gap),
         }
     }
 
@@ -114,13 +139,25 @@ impl<S: io::Write> Delivery<'_, S> {
         subscribers: &[ResumedSubscriber],
         cause: Cause,
     ) {
-        let broadcasts = replay.broadcasts(&self.channels.rules(replay.key));
+        let listeners = subscribers
+            .iter()
+            .filter(|it| it.recipient.role.gets_changes());
+        let changes_after = listeners.map(|it| it.changes_after).min();
+        let rules = self.channels.rules(replay.key);
+        let broadcasts = replay.broadcasts(&rules, changes_after.unwrap_or(Offset(u64::MAX)));
         let mut counts = Counts::default();
         for subscriber in subscribers {
             let seen = broadcasts.partition_point(|broadcast| {
                 broadcast.position().offset <= subscriber.cursor.offset
             });
-            let missed = &broadcasts[seen..];
+            let mut missed = Cow::Borrowed(&broadcasts[seen..]);
+            let gets_changes = subscriber.recipient.role.gets_changes();
+            if gets_changes && Some(subscriber.changes_after) > changes_after {
+                (missed.to_mut()).retain(|it| {
+                    !it.is_about_members() || it.position().offset > subscriber.changes_after
+                });
+            }
+            let missed = &*missed;
             let included = if let Some(page) = self.page_for(replay.key, subscriber) {
                 let all = Ok(&*page.broadcasts);
                 let included = self.acknowledge(replay.key, subscriber, page.start, all);
@@ -142,6 +179,10 @@ impl<S: io::Write> Delivery<'_, S> {
                 included
             };
             self.send_observed(subscriber.recipient, missed, included, cause, &mut counts);
+            if gets_changes {
+                let (index, after) = (subscriber.recipient.connection, subscriber.changes_after);
+                self.channels.hub.begin_changes(index, replay.key, after);
+            }
         }
         self.clients
             .count(Count::Delivered(replay.key.app.clone(), counts));
@@ -175,6 +216,7 @@ impl<S: io::Write> Delivery<'_, S> {
                 recipient,
                 cursor,
                 told: false,
+                changes_after: cursor.offset,
             };
             self.announce_gap(key, &[subscriber], rewinding::forbidden(cursor));
         }

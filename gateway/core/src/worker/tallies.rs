@@ -26,9 +26,23 @@ pub(super) struct Tallies {
 }
 
 impl Tallies {
-    /// Counts the messages of a sweep that ends with this slice.
-    pub(super) fn add(&mut self, slice: &Slice, now: UnixTime) {
+    /// Counts the messages, joins and leaves of a sweep that ends with this slice. `listeners`: how many
+    /// subscribers receive the latter.
+    pub(super) fn add(&mut self, slice: &Slice, listeners: u32, now: UnixTime) {
         let recipients = slice.slots.end as u32;
+        let changes = slice.broadcasts.iter().filter(|one| one.is_about_members());
+        for (broadcast, (shard, _)) in changes.filter_map(|it| Some((it, it.origin?))) {
+            let (key, written) = ((broadcast.key.clone(), now.secs()), u64::from(listeners));
+            if written > 0 {
+                self.deliveries += written;
+                self.sketch.add(&key, written, |tally| {
+                    (tally.shard, tally.subscribers) = (shard.0, recipients);
+                    tally.deliveries += written;
+                    tally.joins += written;
+                    tally.publications += 1;
+                });
+            }
+        }
         for broadcast in slice.broadcasts.iter().filter(|one| !one.is_silent()) {
             let (Content::Publication(publication), Some((shard, _))) =
                 (&broadcast.content, broadcast.origin)

@@ -388,6 +388,7 @@ fn a_client_that_fell_behind_gets_the_number_that_it_has_missed() {
         worker: WorkerId(0),
         cursor,
         resumption: Resumption::Whole(Vec::new()),
+        changes_after: Offset::ZERO,
     });
     bench.run();
     let written = socket.take(usize::MAX);
@@ -450,6 +451,7 @@ fn a_stream_that_catches_up_receives_no_count() {
         worker: WorkerId(0),
         cursor,
         resumption: Resumption::Whole(Vec::new()),
+        changes_after: Offset::ZERO,
     });
     bench.run();
     assert_eq!(socket.take(usize::MAX), "");

@@ -25,7 +25,7 @@ impl<S: io::Write> Writer<'_, S> {
             };
             client.is_dirty = false;
             // If the driver waits for room already, a write would fail.
-            let written = if client.output.is_blocked {
+            let written = if client.output.is_blocked() {
                 Write::Blocked
             } else {
                 client.output.flush(&mut client.socket)
@@ -45,7 +45,7 @@ impl<S: io::Write> Writer<'_, S> {
             return false;
         };
         let written = client.output.flush(&mut client.socket);
-        client.output.is_blocked = written == Write::Blocked;
+        client.output.set_blocked(written == Write::Blocked);
         match written {
             Write::Done => self.drained(index),
             Write::Blocked => self.clients.count_waiting(index),
@@ -106,10 +106,10 @@ impl<S: io::Write> Writer<'_, S> {
         self.check_budget();
         self.clients.queue(index, Task::Schedule);
         if let Some(client) = self.clients.get_mut(index)
-            && !client.output.is_blocked
+            && !client.output.is_blocked()
             && !client.output.outbox.is_empty()
         {
-            client.output.is_blocked = true;
+            client.output.set_blocked(true);
             self.clients.effects.push(Effect::AwaitRoom(index));
         }
     }

@@ -379,10 +379,7 @@ impl Api {
         let (context, app) = (self.context(), &self.app);
         let mut room = AnswerRoom::new(&context.answers, &app.id, Party::Backend);
         Ok(match call {
-            Call::Presence(authorization) => {
-                let members = owners::presence(context, &authorization, &mut room).await?;
-                room.encode(move || text(&members)).await
-            }
+            Call::Presence(authorization) => owners::presence(context, &authorization).await?,
             Call::History(authorization, request) => {
                 let history = owners::history(
                     context,

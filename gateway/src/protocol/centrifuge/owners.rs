@@ -3,40 +3,40 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use gateway_core::protocol::centrifuge::api::Message;
 use gateway_core::protocol::centrifuge::questions::{Found, MISSED_BYTES_MAX};
 use gateway_core::protocol::centrifuge::{Refusal, convert};
 use proto::app::App;
-use proto::channel::{ChannelKey, ChannelName};
-use proto::error::ErrorCode;
-use proto::id::ConnectionId;
-use proto::message::{Digest, PAGE_MESSAGES_MAX, QueryAnswer, QueryKind, ReadFrom};
-use proto::namespace::matches;
+use proto::channel::ChannelName;
+use proto::message::{Digest, PAGE_MESSAGES_MAX, ReadFrom};
+use proto::namespace::{Presence, matches};
 use proto::position::{GapReason, Offset, Position};
-use proto::presence::MembersPage;
+use proto::presence::Member;
 use proto::shard::ShardId;
 use proto::time::UnixTime;
 
 use super::codes::error;
 use super::messages::{
-    HistoryRequest, HistoryResult, PresenceEntry, PresenceResult, PresenceStatsResult,
+    HistoryRequest, HistoryResult, PresenceEntry, PresenceResult, PresenceStatsResult, Reply,
 };
 use crate::answers::AnswerRoom;
 use crate::context::Context;
-use crate::core::access::{Authorization, ReadHistory, ReadMembers, Subscribe};
+use crate::core::access::{Authorization, CountMembers, ReadHistory, ReadMembers, Subscribe};
 use crate::core::idempotency::Key;
 use crate::core::limits::Limiter;
 use crate::core::uplink::Order;
 use crate::core::work::Party;
 use crate::listing::{self, QUERIES_MAX};
+use crate::members::{List, Unanswered};
 use crate::metrics::PublishCount;
 use crate::work::NoRoom;
 
 /// Most bytes of messages in the answer about a history.
 const HISTORY_BYTES_MAX: usize = 64 * 1_024 * 1_024;
 
-/// The memory of a message or a member in an answer, without its texts.
+/// The memory of a message in an answer, without its texts.
 const ITEM_BYTES: usize = 128;
 
 impl From<NoRoom> for Refusal {
@@ -46,6 +46,15 @@ impl From<NoRoom> for Refusal {
             NoRoom::TooLarge => error::LIMIT_EXCEEDED,
         };
         Self::limited(error, Limiter::Work, no_room.message())
+    }
+}
+
+impl From<Unanswered> for Refusal {
+    fn from(why: Unanswered) -> Self {
+        match why {
+            Unanswered::Owner(code) => code.into(),
+            Unanswered::NoRoom(no_room) => no_room.into(),
+        }
     }
 }
 
@@ -170,54 +179,81 @@ pub(super) async fn missed(
     }
 }
 
+/// The result of `presence` for the server API, as JSON.
 pub(super) async fn presence(
     context: &Context,
     authorization: &Authorization<ReadMembers>,
-    room: &mut AnswerRoom,
-) -> Result<PresenceResult, Refusal> {
-    let key = authorization.key();
-    let (mut presence, mut after) = (Vec::new(), None);
-    loop {
-        room.reserve_page().await?;
-        let page = members(context, key, after).await?;
-        let texts = page
-            .members
-            .iter()
-            .map(|member| member.user.id.len() + member.user.info.as_deref().map_or(0, str::len));
-        room.add(texts.map(|bytes| bytes + ITEM_BYTES).sum())
-            .await?;
-        for member in &page.members {
-            let (user, connection) = (&member.user, Some(member.connection));
-            let info =
-                convert::client_info(&key.channel, connection, &user.id, user.info.as_deref());
-            presence.push(PresenceEntry::from(info));
-            after = connection;
-        }
-        if !page.has_more {
-            return Ok(PresenceResult { presence });
-        }
-    }
+) -> Result<Bytes, Refusal> {
+    let list = List {
+        key: authorization.key().clone(),
+        party: Party::Backend,
+        encoding: "centrifuge",
+        most: None,
+    };
+    let encode = |list: &List, members| {
+        serde_json::to_vec(&presence_of(list, members)).expect("texts always encode into memory")
+    };
+    Ok(context.members.list(list, encode).await?)
+}
+
+/// The [shared](Reply::shared) reply to `presence` for a client.
+pub(super) async fn presence_reply(
+    context: &Context,
+    authorization: &Authorization<ReadMembers>,
+    most: Option<usize>,
+    is_protobuf: bool,
+) -> Result<Bytes, Refusal> {
+    const PROTOBUF: &str = "centrifuge-protobuf";
+    let list = List {
+        key: authorization.key().clone(),
+        party: Party::Clients,
+        encoding: if is_protobuf {
+            PROTOBUF
+        } else {
+            "centrifuge-json"
+        },
+        most,
+    };
+    let encode = |list: &List, members| {
+        let reply = Reply {
+            presence: Some(presence_of(list, members)),
+            ..Reply::default()
+        };
+        reply.shared(list.encoding == PROTOBUF)
+    };
+    Ok(context.members.list(list, encode).await?)
+}
+
+fn presence_of(list: &List, members: Vec<Member>) -> PresenceResult {
+    let entry = |Member { connection, user }| {
+        let (channel, info) = (&list.key.channel, user.info.as_deref());
+        PresenceEntry::from(convert::client_info(
+            channel,
+            Some(connection),
+            &user.id,
+            info,
+        ))
+    };
+    let presence = members.into_iter().map(entry).collect();
+    PresenceResult { presence }
 }
 
 pub(super) async fn presence_stats(
     context: &Context,
-    authorization: &Authorization<ReadMembers>,
+    authorization: &Authorization<CountMembers>,
 ) -> Result<PresenceStatsResult, Refusal> {
-    let key = authorization.key();
-    let after_all = ConnectionId {
-        gateway: u64::MAX,
-        number: u64::MAX,
+    let (key, members) = (authorization.key(), &context.members);
+    let presence = context.book().rules(key).presence;
+    let (counts, listed) = tokio::try_join!(members.counts(key), members.connections(key))?;
+    let num_users = counts.user_count(presence);
+    let num_clients = match presence {
+        Some(Presence::Count) => num_users,
+        Some(Presence::List) | None => listed.saturating_add(counts.counted),
     };
-    let counts = context
-        .mesh
-        .query(None, QueryKind::Channel { key: key.clone() });
-    match tokio::join!(members(context, key, Some(after_all)), counts) {
-        (page, Ok(QueryAnswer::Channel(counts))) => Ok(PresenceStatsResult {
-            num_clients: page?.count,
-            num_users: counts.users,
-        }),
-        (_, other) => Err(unanswered(other)),
-    }
+    Ok(PresenceStatsResult {
+        num_clients,
+        num_users,
+    })
 }
 
 /// A channel in the list of the server API.
@@ -272,29 +308,4 @@ pub(super) async fn channels(
         all.extend(counted.filter(|(_, occupancy)| occupancy.num_clients != Some(0)));
     }
     Ok(all)
-}
-
-async fn members(
-    context: &Context,
-    key: &ChannelKey,
-    after: Option<ConnectionId>,
-) -> Result<MembersPage, Refusal> {
-    match context
-        .mesh
-        .query(
-            None,
-            QueryKind::Members {
-                key: key.clone(),
-                after,
-            },
-        )
-        .await
-    {
-        Ok(QueryAnswer::Members(page)) => Ok(page),
-        other => Err(unanswered(other)),
-    }
-}
-
-fn unanswered(answer: Result<QueryAnswer, ErrorCode>) -> Refusal {
-    answer.err().unwrap_or(ErrorCode::Unavailable).into()
 }

@@ -27,6 +27,8 @@ pub(super) enum ChangeKind {
     MemberJoined(Arc<str>),
     /// The last connection of this user has left.
     UserLeft(Arc<str>),
+    /// A user has left because its gateway and the earlier owner have both ended.
+    UserLost,
     ClientPublished(Arc<Publication>),
     /// A client has subscribed to a cache channel and has received nothing.
     CacheMissed,

@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use proto::channel::{ChannelKey, ChannelKind};
+use proto::format::Format;
 use proto::inspection::ChannelState;
 use proto::message::{MissedPublications, Since};
 use proto::namespace::HistoryLimits;
@@ -115,9 +116,7 @@ impl Channel {
     /// The state of the channel with only the publications of the repair log.
     pub fn repairable_piece(&self, now: Timestamp, key: ChannelKey) -> ChannelPiece {
         let mut piece = self.piece(now, key);
-        let older = piece.past.len().saturating_sub(piece.held as usize);
-        piece.past.drain(..older);
-        piece.retired = piece.retired.saturating_sub(older as u32);
+        piece.keep_last(piece.held as usize);
         piece
     }
 
@@ -194,7 +193,7 @@ impl Channel {
         &self,
         since: Since,
         branches: &[Position],
-        bytes_max: usize,
+        (format, bytes_max): (Format, usize),
     ) -> (Position, MissedPublications) {
         let head = self.position();
         let (have, audience) = match since {
@@ -225,9 +224,13 @@ impl Channel {
         if have.offset > self.head {
             return gap(GapReason::Ahead, self.head);
         }
-        let past = self
-            .history
-            .since(have.offset, self.head, audience, branches, bytes_max);
+        let past = self.history.since(
+            have.offset,
+            self.head,
+            (audience, format),
+            branches,
+            bytes_max,
+        );
         match past {
             Past::Expired => gap(GapReason::Expired, self.head),
             Past::Publications(publications) => {
@@ -250,6 +253,11 @@ impl Channel {
         self.history.set_kind(kind);
     }
 
+    /// See [`History::set_uncounted_max`].
+    pub fn set_uncounted_max(&mut self, most: u32) {
+        self.history.set_uncounted_max(most);
+    }
+
     /// See [`History::skipped`].
     pub fn skipped(&self) -> Range<u64> {
         self.history.skipped(self.head)
@@ -260,10 +268,10 @@ impl Channel {
         self.history.add_skipped(earlier, self.head);
     }
 
-    /// What a copy needs after the channel itself, if it has skipped anything. The copy has the last
-    /// `kept` publications.
-    pub(super) fn skipped_record(&self, key: &ChannelKey, kept: usize) -> Option<Record> {
-        let first = Offset(self.head.next().0 - kept as u64);
+    /// What a copy needs after the channel itself, if it has skipped anything. The copy has the
+    /// publications from `first` on, or none.
+    pub(super) fn skipped_record(&self, key: &ChannelKey, first: Option<Offset>) -> Option<Record> {
+        let first = first.unwrap_or(self.head.next());
         let offsets = Some(self.history.skipped_before(first, self.head))
             .filter(|offsets| !offsets.is_empty())?;
         Some(Record::Skipped {
@@ -372,16 +380,12 @@ impl Channel {
 
     /// The offset of the first publication that it keeps for anybody.
     pub(super) fn first_kept(&self) -> Offset {
-        self.history.first(self.head, Audience::Gateway)
+        self.history.oldest(self.head)
     }
 
     /// Repeats an eviction that has kept the publications from this offset on.
     pub(super) fn evict_before(&mut self, first: Offset) {
-        let count = first
-            .min(self.head.next())
-            .0
-            .saturating_sub(self.first_kept().0);
-        self.history.evict(count as usize);
+        self.history.evict_before(first);
     }
 
     /// Drops what is too old. Returns when to check again. `None`: nothing can expire.

@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use indexmap::IndexMap;
 use proto::channel::ChannelKey;
+use proto::format::Format;
 use proto::id::{GatewayId, GatewayRef, Incarnation};
 use proto::message::Refusal;
 use proto::namespace::{Namespaces, Standby};
@@ -55,6 +56,8 @@ pub(super) const REPAIR_BYTES_MAX: usize = 4 * 1_024 * 1_024;
 #[derive(Debug)]
 pub(super) struct Channels {
     pub(super) namespaces: Arc<Namespaces>,
+    /// The format in which the shard writes records and answers.
+    pub(super) format: Format,
     by_key: IndexMap<ChannelKey, Channel>,
     pub(super) rosters: Rosters,
     pub(super) caches: Caches,
@@ -94,6 +97,7 @@ impl Channels {
     pub(super) fn new(namespaces: Arc<Namespaces>) -> Self {
         Self {
             namespaces,
+            format: Format::One,
             by_key: IndexMap::new(),
             rosters: Rosters::default(),
             caches: Caches::default(),
@@ -325,7 +329,7 @@ impl Channels {
                 position: channel.position(),
                 forgetful: channel.is_forgetful(),
             });
-            if let Some(skipped) = channel.skipped_record(key, 0) {
+            if let Some(skipped) = channel.skipped_record(key, None) {
                 replication.log(|| skipped);
             }
         } else if last.is_some_and(|last| !last.is_unreplicated) {
@@ -342,6 +346,9 @@ impl Channels {
         channel.is_durable = rules.is_durable;
         channel.is_never_evicted = rules.is_durable && rules.asks_for_disk;
         channel.set_kind(rules.access);
+        if let Some(most) = self.namespaces.uncounted_max {
+            channel.set_uncounted_max(most);
+        }
         channel.is_cache = rules.is_cache;
         channel.is_fed = matches!(rules.source, Source::Feed { .. });
         self.has_fed |= channel.is_fed;

@@ -27,8 +27,8 @@ const PAUSE: Duration = Duration::from_millis(500);
 
 /// Channels with this many subscribers use [`CROWD_PAUSE`]: their counts change often,
 /// and each count goes to every subscriber.
-const CROWD: u32 = 100;
-const CROWD_PAUSE: Duration = Duration::from_secs(5);
+pub(super) const CROWD: u32 = 100;
+pub(super) const CROWD_PAUSE: Duration = Duration::from_secs(5);
 
 /// How often a count is repeated, because messages may have been lost.
 const AGAIN: Duration = Duration::from_secs(5);

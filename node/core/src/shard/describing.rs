@@ -83,7 +83,11 @@ impl Shard {
     /// The publications after a cursor, for tests. `None`: the channel has no state.
     pub fn since(&self, key: &ChannelKey, since: Since) -> Option<(Position, MissedPublications)> {
         let channel = self.channels.get(key)?;
-        Some(channel.since(since, self.channels.branches(channel), usize::MAX))
+        Some(channel.since(
+            since,
+            self.channels.branches(channel),
+            (self.channels.format, usize::MAX),
+        ))
     }
 
     /// A page of a history, for tests. `None`: the channel has no state.
@@ -95,7 +99,7 @@ impl Shard {
     pub fn latest(&self, now: Timestamp, key: &ChannelKey) -> Vec<Excerpt> {
         let latest = self.channels.get(key).into_iter().flat_map(Channel::latest);
         let excerpt = |(at, publication): (Timestamp, &Publication)| {
-            let made = made(publication).filter(|_| !self.format.is_one());
+            let made = made(publication).filter(|_| !self.channels.format.is_one());
             Excerpt {
                 made: made.map(|made| (now.since(at).as_millis() as u64, made)),
                 ..Excerpt::of(publication)
@@ -104,9 +108,12 @@ impl Shard {
         latest.take(Excerpt::LISTED_MAX).map(excerpt).collect()
     }
 
-    /// Who is in a presence channel.
+    /// Who is in a channel with members.
     pub fn describe_members(&self, key: &ChannelKey) -> Option<MembersInfo> {
-        if self.format.is_one() || self.channels.namespaces.rules(key).presence.is_none() {
+        let rules = self.channels.namespaces.rules(key);
+        let counted = self.rooms.counted(key, &self.channels);
+        let has_members = counted > 0 || self.channels.rosters.contains(key) && !rules.is_of_user();
+        if self.channels.format.is_one() || rules.presence.is_none() && !has_members {
             return None;
         }
         let Some(roster) = self.channels.rosters.get(key) else {
@@ -118,6 +125,7 @@ impl Shard {
                 connections: followers
                     .map(|(gateway, count)| (gateway.id.clone(), count))
                     .collect(),
+                counted,
             });
         };
         let mut connections = BTreeMap::new();
@@ -129,6 +137,7 @@ impl Shard {
             users: roster.users() as u32,
             ids: ids.map(ToString::to_string).collect(),
             connections,
+            counted,
         })
     }
 }

@@ -3,11 +3,13 @@
 use std::collections::VecDeque;
 
 use proto::channel::ChannelKey;
+use proto::format::Format;
 use proto::id::{GatewayRef, Incarnation};
 use proto::message::{InterestDigest, Join, Leave, Refusal, RestateEnd, Since};
 use proto::quota::Quota;
 use proto::time::Timestamp;
 
+use super::attendance::Rooms;
 use super::change::{ChangeKind, ChannelChange};
 use super::channels::Channels;
 use super::counting::Counting;
@@ -51,6 +53,7 @@ pub(super) struct Following<'a> {
     channels: &'a mut Channels,
     presence: &'a mut Presence,
     counting: &'a mut Counting,
+    rooms: &'a mut Rooms,
     feeding: &'a mut Feeding,
     replication: &'a mut Replication,
     channel_changes: &'a mut Vec<ChannelChange>,
@@ -66,6 +69,7 @@ impl<'a> Following<'a> {
             channels: &mut shard.channels,
             presence: &mut shard.presence,
             counting: &mut shard.counting,
+            rooms: &mut shard.rooms,
             feeding: &mut shard.feeding,
             replication: &mut shard.replication,
             channel_changes: &mut shard.channel_changes,
@@ -176,8 +180,9 @@ impl<'a> Following<'a> {
     ) -> Result<Option<Verdict>, Refusal> {
         let key = &join.key;
         let had_epoch = self.channels.get(key).is_some() || self.channels.tombstones.contains(key);
-        // A client that is sent the sum may not be in the number yet.
-        let subscribers = join.count.max(join.is_counted.into());
+        // Before format 4, a client that is sent the sum may not be in the number yet.
+        let may_lack_one = join.is_counted && self.channels.format < Format::Four;
+        let subscribers = join.count.max(may_lack_one.into());
         let change = self.set_interest(from, key, Some(subscribers), join.version)?;
         if change == Change::Stale {
             return Ok(None);
@@ -191,6 +196,7 @@ impl<'a> Following<'a> {
         if join.is_counted {
             self.counting.watch(self.now, key, &from.id);
         }
+        self.rooms.report(self.now, key, &from.id, join.counted);
         if change != Change::Began {
             return Ok(Some(Verdict::Nothing));
         }

@@ -4,6 +4,10 @@
 //! the shard's repair log needs it: a gateway that lost it on the bus can get it again,
 //! a client cannot. History and repair log share one ring, because both contain the
 //! latest publications.
+//!
+//! Joins, leaves and transient messages do not count against these limits, and never displace a
+//! message. Beyond a bound of their own, the oldest of them leave **holes** in the ring. The repair
+//! log has no holes.
 
 use std::collections::VecDeque;
 use std::num::NonZeroU64;
@@ -16,24 +20,19 @@ use proto::position::{Epoch, Offset, Position};
 use proto::publication::{Body, Publication};
 use proto::time::Timestamp;
 
-/// How many earlier publications the answer for a client includes. Other clients that
-/// reconnect to the same gateway may have a slightly older cursor, and this answer
-/// serves them, too.
-const ALONG: usize = 32;
-/// Most bytes of these earlier publications.
-const ALONG_BYTES_MAX: usize = 32 * 1_024;
+pub use missed::Past;
 
-/// Most entries of a history that its limits do not count. Beyond this, they push messages out.
-pub(super) const UNCOUNTED_MAX: u32 = 16_384;
-/// Most bytes of the joins and leaves of a `presence-` channel. Beyond this, they push messages out.
+mod missed;
+
+/// Most entries of a history that its limits do not count, unless the repair log has more.
+pub const UNCOUNTED_MAX: u32 = 16_384;
+/// Most bytes of the joins and leaves among them.
 const MEMBER_BYTES_MAX: usize = 2 * 1_024 * 1_024;
-/// Most blanks in one answer, in place of entries that are no longer kept.
-const BLANKS_MAX: usize = 4_096;
 
 /// The memory of an entry in the repair log, with the names in it.
 const REPAIR_ENTRY_BYTES: usize = 160;
 
-/// The latest publications of a channel, contiguous up to the channel's head.
+/// The latest publications of a channel, up to its head.
 #[derive(Debug, Default)]
 pub struct History {
     ring: VecDeque<(Timestamp, Arc<Publication>)>,
@@ -54,34 +53,34 @@ pub struct History {
 /// What few histories have. It is in a box, so that the other channels stay small.
 #[derive(Debug, Default)]
 struct Exceptions {
-    members: MemberEntries,
-    /// The bytes of the joins and leaves that are [`MemberEntries::Uncounted`] and not retired.
+    /// Whether joins and leaves count like messages, because clients that return need them.
+    counts_members: bool,
+    /// The bytes of the joins and leaves that are uncounted and not retired.
     member_bytes: usize,
     /// How many of the publications that are not retired are [uncounted](History::is_uncounted).
     uncounted: u32,
-    /// How many of the last retired publications were [skippable](History::is_skippable).
-    skipped: u64,
+    /// In place of [`UNCOUNTED_MAX`].
+    uncounted_max: Option<u32>,
+    /// All publications from this offset on are kept or [skippable](History::is_skippable). `None`: from the
+    /// first kept one.
+    whole_from: Option<Offset>,
+    /// The ring has no hole from this offset on.
+    dense_from: Offset,
+    /// No publication before this offset can become a hole.
+    examined_until: Offset,
     /// When the latest counted publication was added. Only valid while uncounted ones follow it.
     counted_at: Option<Timestamp>,
-}
-
-/// How a history treats joins and leaves.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-enum MemberEntries {
-    /// The limits do not count them, and a client that returns does not need them.
-    #[default]
-    Skippable,
-    /// The limits do not count them. A client that lacks a retired one gets a gap, because format 1 has
-    /// such channels and cannot store what was skipped.
-    Uncounted,
-    /// They count like messages.
-    Counted,
 }
 
 /// The memory of a publication. The allocator rounds sizes up, by an eighth on average.
 pub(super) fn memory(publication: &Publication) -> usize {
     let bytes = publication.bytes();
     bytes + bytes / 8 + 32
+}
+
+/// What an uncounted publication adds to [`Exceptions::member_bytes`].
+fn member_bytes(publication: &Publication) -> usize {
+    publication.change().map_or(0, |_| publication.bytes())
 }
 
 /// The epoch that ends with a branch at this offset.
@@ -99,24 +98,18 @@ pub enum Audience {
     Client,
 }
 
-/// The history after a position.
-#[derive(Debug, PartialEq, Eq)]
-pub enum Past {
-    /// All publications after the position, or as many as fit into one answer.
-    Publications(Vec<Arc<Publication>>),
-    /// The first publication after the position is no longer kept.
-    Expired,
-}
-
 impl History {
-    /// Panics unless the publications are contiguous up to `head`, and the counters agree with them.
+    /// Panics unless the publications lead to `head`, and the counters agree with them.
     pub(super) fn check_invariants(&self, head: Offset) {
-        let offsets = self
-            .ring
-            .iter()
-            .map(|(_, publication)| publication.offset.0);
-        let first = head.0 + 1 - self.ring.len() as u64;
-        assert!(offsets.eq(first..=head.0), "a history ends at its head");
+        let offsets = self.ring.iter().map(|(_, it)| it.offset.0);
+        assert!(offsets.clone().is_sorted_by(|one, next| one < next));
+        let dense = self.ring.len() - self.begin(Audience::Gateway);
+        let expected = (1..=head.0).rev().take(dense);
+        assert!(
+            offsets.rev().take(dense).eq(expected),
+            "a history ends at its head"
+        );
+        assert!(self.held as usize <= dense, "the repair log has no holes");
         assert!(self.retired.max(self.held) as usize <= self.ring.len());
         let latest_first = self.ring.iter().rev().map(|(_, it)| memory(it));
         assert_eq!(latest_first.clone().sum::<usize>(), self.memory);
@@ -155,14 +148,41 @@ impl History {
         self.ring.push_back((now, publication));
         self.held += 1;
         while self.len() - self.uncounted() as usize > limits.publications as usize
-            || self.uncounted()
-                > UNCOUNTED_MAX.min(limits.publications.saturating_mul(UNCOUNTED_MAX))
             || self.bytes > limits.bytes as usize
-            || (self.exceptions.as_ref()).is_some_and(|it| it.member_bytes > MEMBER_BYTES_MAX)
+            || limits.publications == 0 && self.uncounted() > 0
         {
             self.retire();
         }
+        while self.has_too_many_uncounted() && self.make_hole() {}
         self.expire(now, limits);
+    }
+
+    fn has_too_many_uncounted(&self) -> bool {
+        self.exceptions.as_ref().is_some_and(|known| {
+            known.uncounted > known.uncounted_max.unwrap_or(UNCOUNTED_MAX)
+                || known.member_bytes > MEMBER_BYTES_MAX
+        })
+    }
+
+    /// Drops the oldest join, leave or transient message that has left the repair log. `false`: there is none.
+    fn make_hole(&mut self) -> bool {
+        let examined = self.exceptions.as_ref().map(|known| known.examined_until);
+        let from = (self.place(examined.unwrap_or_default())).max(self.retired as usize);
+        let released = self.ring.len() - self.held as usize;
+        let found = (from..released).find(|at| self.may_be_left_out(&self.ring[*at].1));
+        let earliest = self.ring[self.retired as usize].1.offset;
+        let examined_until = self.ring[found.unwrap_or(released)].1.offset;
+        let dropped = found.and_then(|at| self.ring.remove(at));
+        let known = self.exceptions.get_or_insert_default();
+        known.examined_until = examined_until;
+        let Some((_, dropped)) = dropped else {
+            return false;
+        };
+        known.whole_from.get_or_insert(earliest);
+        known.dense_from = known.dense_from.max(dropped.offset.next());
+        self.memory -= memory(&dropped);
+        self.uncount(&dropped);
+        true
     }
 
     /// All publications, the latest first.
@@ -196,10 +216,18 @@ impl History {
                 .map(|(_, publication)| memory(publication))
         };
         let newest_retired = ring.get((retired as usize).saturating_sub(1));
+        let after_hole = |pair: &[(u64, Arc<Publication>)]| {
+            Some(pair[1].1.offset).filter(|offset| pair[0].1.offset.next() != *offset)
+        };
+        let with_holes = |dense_from| Exceptions {
+            dense_from,
+            ..Exceptions::default()
+        };
+        let dense_from = ring.windows(2).rev().find_map(after_hole);
         Self {
             retired_until: newest_retired.and_then(|(age, _)| NonZeroU64::new(at(*age).0)),
             memory: sizes().sum(),
-            exceptions: None,
+            exceptions: dense_from.map(with_holes).map(Box::new),
             held_memory: sizes().take(held as usize).sum(),
             ring: ring.into_iter().map(|(age, p)| (at(age), p)).collect(),
             bytes,
@@ -210,14 +238,10 @@ impl History {
 
     /// Counts the publications for a channel of this kind.
     pub fn set_kind(&mut self, kind: ChannelKind) {
-        let members = match kind {
-            ChannelKind::Presence => MemberEntries::Uncounted,
-            ChannelKind::User => MemberEntries::Counted,
-            _ => MemberEntries::Skippable,
-        };
-        if members != MemberEntries::Skippable || self.exceptions.is_some() {
+        let counts_members = kind == ChannelKind::User;
+        if counts_members || self.exceptions.is_some() {
             let known = self.exceptions.get_or_insert_default();
-            (known.members, known.member_bytes, known.uncounted) = (members, 0, 0);
+            (known.counts_members, known.member_bytes, known.uncounted) = (counts_members, 0, 0);
         }
         self.bytes = 0;
         for at in self.retired as usize..self.ring.len() {
@@ -230,6 +254,11 @@ impl History {
         }
     }
 
+    /// Sets another bound than [`UNCOUNTED_MAX`].
+    pub fn set_uncounted_max(&mut self, most: u32) {
+        self.exceptions.get_or_insert_default().uncounted_max = Some(most);
+    }
+
     /// When the latest publication was added that the limits count.
     fn counted_at(&self) -> Option<Timestamp> {
         match self.ring.back()? {
@@ -240,34 +269,21 @@ impl History {
 
     /// Whether the limits of the namespace leave a publication out.
     fn is_uncounted(&self, publication: &Publication) -> bool {
-        self.is_skippable(publication)
-            || self.is_uncounted_member(publication)
-            || publication.branch().is_some()
+        self.is_skippable(publication) || publication.branch().is_some()
+    }
+
+    /// Whether a client that returns need not even learn of a publication. It does learn of each branch.
+    fn may_be_left_out(&self, publication: &Publication) -> bool {
+        self.is_skippable(publication) && publication.branch().is_none()
     }
 
     /// Whether no client that returns needs a publication.
     fn is_skippable(&self, publication: &Publication) -> bool {
         match &publication.body {
-            Body::Member(_) => self.members() == MemberEntries::Skippable,
+            Body::Member(_) => !(self.exceptions.as_ref()).is_some_and(|it| it.counts_members),
             Body::Message(content) => content.keeping().is_transient,
             Body::Branch(before) => !before.is_truncated(),
             _ => false,
-        }
-    }
-
-    fn is_uncounted_member(&self, publication: &Publication) -> bool {
-        matches!(publication.body, Body::Member(_)) && self.members() == MemberEntries::Uncounted
-    }
-
-    fn members(&self) -> MemberEntries {
-        (self.exceptions.as_ref()).map_or_else(MemberEntries::default, |known| known.members)
-    }
-
-    /// What a publication adds to [`Exceptions::member_bytes`].
-    fn member_bytes(&self, publication: &Publication) -> usize {
-        match self.is_uncounted_member(publication) {
-            true => publication.bytes(),
-            false => 0,
         }
     }
 
@@ -277,12 +293,22 @@ impl History {
 
     fn count(&mut self, publication: &Publication) {
         if self.is_uncounted(publication) {
-            let member_bytes = self.member_bytes(publication);
             let known = self.exceptions.get_or_insert_default();
             known.uncounted += 1;
-            known.member_bytes += member_bytes;
+            known.member_bytes += member_bytes(publication);
         } else {
             self.bytes += publication.bytes();
+        }
+    }
+
+    /// The reverse of [`Self::count`].
+    fn uncount(&mut self, publication: &Publication) {
+        if self.is_uncounted(publication) {
+            let known = self.exceptions.get_or_insert_default();
+            known.uncounted -= 1;
+            known.member_bytes -= member_bytes(publication);
+        } else {
+            self.bytes -= publication.bytes();
         }
     }
 
@@ -298,9 +324,9 @@ impl History {
 
     /// The offsets of the last retired publications, as far as they were skippable.
     pub fn skipped(&self, head: Offset) -> Range<u64> {
-        let count = self.exceptions.as_ref().map_or(0, |known| known.skipped);
-        let end = self.earliest(head).0;
-        end.saturating_sub(count)..end
+        let whole_from = self.exceptions.as_ref().and_then(|known| known.whole_from);
+        let end = self.earliest(head);
+        whole_from.unwrap_or(end).0..end.0
     }
 
     /// What would be [skipped](Self::skipped) if everything before `first` were retired.
@@ -315,7 +341,7 @@ impl History {
     pub fn add_skipped(&mut self, earlier: Range<u64>, head: Offset) {
         let own = self.skipped(head);
         if earlier.start < own.start && own.start <= earlier.end {
-            self.exceptions.get_or_insert_default().skipped = own.end - earlier.start;
+            self.exceptions.get_or_insert_default().whole_from = Some(Offset(earlier.start));
         }
     }
 
@@ -350,6 +376,11 @@ impl History {
     pub fn evict_half(&mut self, keeps_held: bool) {
         let kept = if keeps_held { self.held as usize } else { 0 };
         self.evict((self.ring.len() - kept).div_ceil(2));
+    }
+
+    /// Drops the publications before an offset, also from the repair log.
+    pub fn evict_before(&mut self, first: Offset) {
+        self.evict(self.place(first));
     }
 
     /// Drops this many of the oldest publications, also from the repair log.
@@ -388,13 +419,18 @@ impl History {
         offsets: Range<Offset>,
         audience: Audience,
     ) -> impl DoubleEndedIterator<Item = &(Timestamp, Arc<Publication>)> {
-        let first = self.ring.front().map_or(0, |(_, first)| first.offset.0);
-        let place = |offset: Offset| {
-            let place = offset.0.saturating_sub(first);
-            place.clamp(self.begin(audience) as u64, self.ring.len() as u64) as usize
-        };
-        let start = place(offsets.start);
-        self.ring.range(start..place(offsets.end).max(start))
+        let start = self.place(offsets.start).max(self.begin(audience));
+        self.ring.range(start..self.place(offsets.end).max(start))
+    }
+
+    /// The index of the first publication from an offset on.
+    fn place(&self, offset: Offset) -> usize {
+        self.ring.partition_point(|(_, it)| it.offset < offset)
+    }
+
+    /// The offset of the oldest publication that it keeps for anybody.
+    pub fn oldest(&self, head: Offset) -> Offset {
+        self.ring.front().map_or(head.next(), |(_, it)| it.offset)
     }
 
     /// When the oldest publication becomes too old.
@@ -404,82 +440,10 @@ impl History {
         Some(latest.map_or(*oldest, |latest| latest.max(*oldest)) + limits.age)
     }
 
-    /// Whether an audience needs an entry after `after` that is no longer kept. A gateway needs all
-    /// except branches, which `branches` can replace.
-    pub fn lacks(
-        &self,
-        after: Offset,
-        head: Offset,
-        audience: Audience,
-        branches: &[Position],
-    ) -> bool {
-        if audience == Audience::Client {
-            return self.has_lost(after, head);
-        }
-        let mut missing = after.0.saturating_add(1)..self.first(head, audience).0;
+    /// Whether an entry after `after` is no longer kept, other than branches, which `branches` can replace.
+    pub fn lacks(&self, after: Offset, head: Offset, branches: &[Position]) -> bool {
+        let mut missing = after.0.saturating_add(1)..self.first(head, Audience::Gateway).0;
         missing.any(|offset| branch_at(branches, offset).is_none_or(Epoch::is_truncated))
-    }
-
-    /// The publications after `after`, which must not be later than the last one, `head`.
-    /// The list ends when it reaches `bytes_max`, but has at least one publication. For a
-    /// client it may begin a little earlier. `branches` are the branch points of the channel.
-    pub fn since(
-        &self,
-        after: Offset,
-        head: Offset,
-        audience: Audience,
-        branches: &[Position],
-        bytes_max: usize,
-    ) -> Past {
-        if after == head {
-            return Past::Publications(Vec::new());
-        }
-        let first = self.begin(audience);
-        let earliest = self.first(head, audience);
-        if after.next() < earliest {
-            if self.lacks(after, head, audience, branches) {
-                return Past::Expired;
-            }
-            let replace = |offset| {
-                let body = branch_at(branches, offset).map_or(Body::Blank, Body::Branch);
-                Arc::new(Publication::of_owner(Offset(offset), body))
-            };
-            let skipped = (after.next().0..earliest.0).take(BLANKS_MAX);
-            return Past::Publications(skipped.map(replace).collect());
-        }
-        let at = first + (after.next().0 - earliest.0) as usize;
-        // A publication that fills the answer comes alone.
-        let room = bytes_max.saturating_sub(self.ring[at].1.bytes());
-        let along = match audience {
-            Audience::Gateway => 0,
-            Audience::Client => self.along(first, at, ALONG_BYTES_MAX.min(room / 8)),
-        };
-        let mut bytes = 0;
-        let wanted = self.ring.range(at..).map(|(_, publication)| publication);
-        let wanted = wanted.take_while(|publication| {
-            let first = bytes == 0;
-            bytes += publication.bytes();
-            first || bytes <= bytes_max
-        });
-        let along = self.ring.range(at - along..at);
-        let along = along.map(|(_, publication)| publication);
-        let all = along.chain(wanted);
-        Past::Publications(match audience {
-            Audience::Gateway => all.cloned().collect(),
-            Audience::Client => all.map(Publication::for_later).collect(),
-        })
-    }
-
-    /// How many publications before the one at `at` are included for clients.
-    fn along(&self, first: usize, at: usize, bytes_max: usize) -> usize {
-        let mut bytes = 0;
-        let before = self.ring.range(first..at).rev().take(ALONG);
-        before
-            .take_while(|(_, publication)| {
-                bytes += publication.bytes();
-                bytes <= bytes_max
-            })
-            .count()
     }
 
     /// The offset of the earliest publication that clients can get, or the channel's next
@@ -497,7 +461,9 @@ impl History {
 
     fn begin(&self, audience: Audience) -> usize {
         match audience {
-            Audience::Gateway => 0,
+            Audience::Gateway => {
+                (self.exceptions.as_ref()).map_or(0, |it| self.place(it.dense_from))
+            }
             Audience::Client => self.retired as usize,
         }
     }
@@ -514,27 +480,21 @@ impl History {
 
     /// Retires the oldest publication.
     fn retire(&mut self) {
-        if let Some((at, publication)) = self.ring.get(self.retired as usize) {
-            if publication.content().is_some() {
-                self.retired_until = NonZeroU64::new(at.0);
-            }
-            let is_uncounted = self.is_uncounted(publication);
-            if !is_uncounted {
-                self.bytes -= publication.bytes();
-            }
-            let is_skippable = self.is_skippable(publication);
-            let member_bytes = self.member_bytes(publication);
-            if let Some(known) = &mut self.exceptions {
-                known.uncounted -= u32::from(is_uncounted);
-                known.member_bytes -= member_bytes;
-                known.skipped = if is_skippable {
-                    known.skipped.saturating_add(1)
-                } else {
-                    0
-                };
-            }
-            self.retired += 1;
+        let Some((at, publication)) = self.ring.get(self.retired as usize).cloned() else {
+            return;
+        };
+        let is_skippable = self.is_skippable(&publication);
+        if publication.content().is_some() {
+            self.retired_until = NonZeroU64::new(at.0);
         }
+        self.uncount(&publication);
+        if let Some(known) = &mut self.exceptions {
+            known.whole_from = match is_skippable {
+                true => known.whole_from.or(Some(publication.offset)),
+                false => Some(publication.offset.next()),
+            };
+        }
+        self.retired += 1;
     }
 
     /// Drops retired publications that are not in the repair log.

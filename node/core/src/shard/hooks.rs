@@ -74,6 +74,15 @@ impl Hooks {
         self.unvisited > 0
     }
 
+    /// The users that backends take as members beside this one, if it is new to them and some of the
+    /// others may still return.
+    pub(super) fn others_in_doubt(&self, key: &ChannelKey, user: &str) -> usize {
+        let reported = self.outbox.reported.get(key);
+        let others = reported.filter(|all| self.doubted.contains_key(key) && !all.contains(user));
+        let have_left = self.deferred.get(key).map_or(0, BTreeSet::len);
+        others.map_or(0, |all| all.len().saturating_sub(have_left))
+    }
+
     /// Receivers may have been told more than the outbox says.
     pub(super) fn distrust_reported(&mut self) {
         self.maybe_reported.extend(self.outbox.reported.drain());
@@ -134,6 +143,9 @@ impl<'a> Webhooks<'a> {
                 self.remove_user(&key, user);
                 self.vacate_if_empty(&key);
             }
+            // The end of the doubt reports the users that have not returned.
+            ChangeKind::UserLost if self.hooks.doubted.contains_key(&key) => {}
+            ChangeKind::UserLost => self.doubt(&key),
             ChangeKind::ClientPublished(publication) => {
                 self.emit_webhook(&key, ChannelEvent::Client(publication));
             }

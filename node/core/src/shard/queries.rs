@@ -2,6 +2,7 @@
 //! state of a channel for a gateway that has joined it.
 
 use proto::channel::{ChannelKey, ChannelName};
+use proto::format::Format;
 use proto::id::{AppId, ConnectionId};
 use proto::message::MissedPublications;
 use proto::message::{
@@ -11,6 +12,7 @@ use proto::payload::PayloadLimit;
 use proto::presence::{MembersPage, RosterPage};
 use proto::time::Timestamp;
 
+use super::attendance::Rooms;
 use super::channel::Channel;
 use super::channels::Channels;
 use super::gateways::Gateways;
@@ -28,6 +30,7 @@ pub(super) struct Queries<'a> {
     tenure: &'a Tenure,
     channels: &'a Channels,
     gateways: &'a Gateways,
+    rooms: &'a Rooms,
     limit: PayloadLimit,
 }
 
@@ -38,6 +41,7 @@ impl<'a> Queries<'a> {
             tenure: &shard.tenure,
             channels: &shard.channels,
             gateways: &shard.gateways,
+            rooms: &shard.rooms,
             limit: shard.capacity.payload_limit,
         }
     }
@@ -82,13 +86,9 @@ impl<'a> Queries<'a> {
         let cached_bytes = cached
             .as_ref()
             .map_or(0, |cached| cached.publication.bytes());
-        let (position, mut missed) = channel.since(
-            since,
-            self.channels.branches(channel),
-            self.limit
-                .share(MISSED_BYTES_MAX)
-                .saturating_sub(cached_bytes),
-        );
+        let bytes_max = self.limit.share(MISSED_BYTES_MAX);
+        let within = (self.channels.format, bytes_max.saturating_sub(cached_bytes));
+        let (position, mut missed) = channel.since(since, self.channels.branches(channel), within);
         if let MissedPublications::Publications(publications) = &missed {
             let bytes: usize = publications
                 .iter()
@@ -97,7 +97,7 @@ impl<'a> Queries<'a> {
             // A gateway that continues from its own position does not use the cached event.
             let needs_cached = !matches!(since, Since::Delivered(_));
             if bytes + usize::from(needs_cached) * cached_bytes > self.limit.batch()
-                && publications.len() == 1
+                && publications.iter().filter(|it| !it.is_blank()).count() == 1
             {
                 missed = channel.skip_all();
             } else if bytes + cached_bytes > self.limit.batch() && !needs_cached {
@@ -118,6 +118,7 @@ impl<'a> Queries<'a> {
             key.app == *app
                 && key.channel.as_str().starts_with(prefix)
                 && after.is_none_or(|after| key.channel > *after)
+                && (self.has_subscribers(key) || self.channels.rosters.contains(key))
                 // Channels of single users are listed only if the prefix asks for them.
                 && !(prefix.is_empty() && self.channels.namespaces.rules(key).is_of_user())
         };
@@ -129,7 +130,11 @@ impl<'a> Queries<'a> {
             keys.truncate(page);
         }
         keys.sort_unstable();
-        let with_users = |key: &&ChannelKey| (key.channel.clone(), self.roster(key).users() as u32);
+        let with_users = |key: &&ChannelKey| {
+            let counted = self.rooms.counted(key, self.channels);
+            let users = (self.roster(key).users() as u32).saturating_add(counted);
+            (key.channel.clone(), users)
+        };
         ChannelsPage {
             fence: self.tenure.fence,
             channels: keys.iter().map(with_users).collect(),
@@ -170,14 +175,22 @@ impl<'a> Queries<'a> {
     }
 
     fn counts(&self, key: &ChannelKey) -> ChannelCounts {
-        let roster = self.roster(key);
+        let (roster, counted) = (self.roster(key), self.rooms.counted(key, self.channels));
         ChannelCounts {
             fence: self.tenure.fence,
-            is_followed: self.channels.followers(key).next().is_some(),
+            is_followed: self.has_subscribers(key),
             users: roster.users() as u32,
             complete: self.is_complete(roster),
-            subscribers: self.channels.subscribers(key),
+            subscribers: self.channels.subscribers(key).max(counted),
+            counted,
         }
+    }
+
+    /// A gateway goes on following a channel for some seconds after its last subscriber. Before format 4,
+    /// it may not report the next one.
+    fn has_subscribers(&self, key: &ChannelKey) -> bool {
+        let is_exact = self.channels.format >= Format::Four;
+        (self.channels.followers(key)).any(|(_, count)| count > 0 || !is_exact)
     }
 
     fn roster(&self, key: &ChannelKey) -> &Roster {
@@ -186,6 +199,8 @@ impl<'a> Queries<'a> {
 
     /// Whether a roster has all members, and no others.
     fn is_complete(&self, roster: &Roster) -> bool {
-        roster.is_confirmed() && self.gateways.have_all_stated(self.now)
+        // The counters save a visit to each member.
+        (self.channels.rosters.are_confirmed() || roster.is_confirmed())
+            && self.gateways.have_all_stated(self.now)
     }
 }

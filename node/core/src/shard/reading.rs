@@ -16,7 +16,7 @@ use super::history::{Audience, History};
 const BYTES_MAX: usize = 400 * 1_024;
 /// Most entries that are examined for a page. A rewind reads one page, so this covers all joins and
 /// leaves of a history beside the most messages of a page.
-const EXAMINED_MAX: usize = 20_000;
+const EXAMINED_MAX: usize = 25_000;
 
 /// A channel, as far as pages need it.
 pub(super) struct Reader<'a> {
@@ -131,12 +131,7 @@ impl<'a> Reader<'a> {
     fn fill_delivered(&self, page: &mut HistoryPage, limit: usize, after: Position) {
         let (first, end) = (after.offset.next(), self.head.offset.next());
         let history = self.history;
-        let is_expired = history.lacks(
-            after.offset,
-            self.head.offset,
-            Audience::Gateway,
-            self.branches,
-        );
+        let is_expired = history.lacks(after.offset, self.head.offset, self.branches);
         page.gap = (self.check(after, after.offset)).or(is_expired.then_some(GapReason::Expired));
         let entries = self.history.available(first..end, Audience::Gateway);
         let reader = Self {

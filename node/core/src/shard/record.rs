@@ -292,7 +292,8 @@ pub struct ChannelPiece {
     pub position: Position,
     /// Whether the channel may have had another epoch that was forgotten.
     pub forgetful: bool,
-    /// The publications with their ages in milliseconds, the oldest first.
+    /// The publications with their ages in milliseconds, the oldest first. Format 4: joins, leaves and
+    /// transient messages may be missing before the repair log.
     pub past: Vec<(u64, Arc<Publication>)>,
     /// How many publications, at the front, are only in the repair log.
     pub retired: u32,
@@ -332,12 +333,27 @@ pub struct UserPiece {
 }
 
 impl ChannelPiece {
-    /// Whether the publications have contiguous offsets that end at the position of the channel.
-    pub(super) fn is_contiguous(&self) -> bool {
-        let mut latest_first = (0..).zip(self.past.iter().rev());
-        latest_first.all(|(back, (_, publication))| {
-            self.position.offset.0.checked_sub(back) == Some(publication.offset.0)
-        })
+    /// Whether the publications lead to the position of the channel, without holes in the repair log.
+    pub(super) fn is_in_order(&self) -> bool {
+        let offsets = self.past.iter().map(|(_, publication)| publication.offset);
+        let least = (self.held.max(self.retired).max(1) as usize).min(self.past.len());
+        offsets.is_sorted_by(|one, next| one < next) && self.dense() >= least
+    }
+
+    /// The number of publications after the last hole.
+    pub(super) fn dense(&self) -> usize {
+        let latest_first = (0..).zip(self.past.iter().rev());
+        let dense = latest_first.take_while(|(back, (_, publication))| {
+            self.position.offset.0.checked_sub(*back) == Some(publication.offset.0)
+        });
+        dense.count()
+    }
+
+    /// Drops all but this many publications.
+    pub(super) fn keep_last(&mut self, count: usize) {
+        let older = self.past.len().saturating_sub(count);
+        self.past.drain(..older);
+        self.retired = self.retired.saturating_sub(older as u32);
     }
 
     /// The approximate size on the wire, in bytes.

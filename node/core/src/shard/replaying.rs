@@ -25,10 +25,9 @@ impl Shard {
         let channels = &mut self.channels;
         match record {
             Record::Begin(begin) => {
-                *self = Self {
-                    format: self.format,
-                    ..Self::new(self.tenure.clone(), Arc::clone(&channels.namespaces))
-                };
+                let format = channels.format;
+                *self = Self::new(self.tenure.clone(), Arc::clone(&channels.namespaces));
+                self.write_in(format);
                 if begin.forgetful {
                     self.channels.tombstones.mark_forgetful();
                 }

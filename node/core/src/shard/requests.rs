@@ -190,7 +190,13 @@ impl Shard {
                 Admission::Next => {
                     let outcome = perform(self, decisions);
                     self.emit_webhooks(now, decisions);
-                    let result = commit(outcome, from, place, self.format, &mut self.replication);
+                    let result = commit(
+                        outcome,
+                        from,
+                        place,
+                        self.channels.format,
+                        &mut self.replication,
+                    );
                     self.gateways.table(from, low_mark).record(result.clone());
                     result
                 }

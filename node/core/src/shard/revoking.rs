@@ -88,7 +88,7 @@ impl Shard {
 
     /// Whether standbys are asked to sync. With durable channels they confirm nothing before that.
     pub(super) fn asks_for_syncs(&self) -> bool {
-        self.format >= Format::Four && !self.channels.namespaces.has_durable()
+        self.channels.format >= Format::Four && !self.channels.namespaces.has_durable()
     }
 }
 

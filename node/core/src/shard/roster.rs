@@ -9,9 +9,10 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
+use proto::format::Format;
 use proto::id::{ConnectionId, GatewayRef};
 use proto::payload::PayloadLimit;
-use proto::presence::{Change, Member, USERS_MAX, User};
+use proto::presence::{Change, Infos, Member, USERS_MAX, User};
 
 use super::record::{RosterPiece, UserPiece};
 
@@ -31,16 +32,15 @@ const USER_MEMORY: usize = 160;
 pub struct Roster {
     members: BTreeMap<ConnectionId, MemberEntry>,
     users: BTreeMap<Arc<str>, UserEntry>,
-    /// The bytes of the ids and infos of all users.
+    /// The bytes of the ids of all users, and of the infos of all members.
     texts: usize,
-    /// Whether each member has its own info, and counts against the limit.
+    /// Whether each member counts against the limit. The list of users then has no infos.
     pub(super) lists_connections: bool,
 }
 
 #[derive(Debug)]
 struct MemberEntry {
     user: Arc<str>,
-    /// Only in a roster that lists connections. Its users have none.
     info: Option<Arc<str>>,
     /// The gateway that last stated the member.
     gateway: GatewayRef,
@@ -48,16 +48,23 @@ struct MemberEntry {
     is_confirmed: bool,
 }
 
-#[derive(Debug)]
-struct UserEntry {
-    info: Option<Arc<str>>,
-    connections: u32,
+impl MemberEntry {
+    fn as_user(&self) -> User {
+        User {
+            id: Arc::clone(&self.user),
+            info: self.info.clone(),
+        }
+    }
+
+    fn info_bytes(&self) -> usize {
+        self.info.as_ref().map_or(0, |info| info.len())
+    }
 }
 
-impl UserEntry {
-    fn texts(&self, id: &str) -> usize {
-        id.len() + self.info.as_ref().map_or(0, |info| info.len())
-    }
+#[derive(Debug, Default)]
+struct UserEntry {
+    /// In the order of their joins. The list has the info of the last one.
+    connections: Vec<ConnectionId>,
 }
 
 /// The result for a member that a gateway states.
@@ -106,9 +113,8 @@ impl Roster {
             };
         }
         let most = users_max.map_or(USERS_MAX, |most| USERS_MAX.min(most as usize));
-        if self.lists_connections && self.members.len() >= most
-            || self.users.len() >= most && !self.users.contains_key(&member.user.id)
-        {
+        let has_place = !self.lists_connections && self.users.contains_key(&member.user.id);
+        if self.listed() >= most && !has_place {
             return Admission::Full;
         }
         Admission::New
@@ -131,15 +137,25 @@ impl Roster {
     }
 
     /// The change when a member leaves. `None`: there is no such member.
-    pub fn without(&self, connection: ConnectionId) -> Option<Change> {
+    pub fn without(&self, connection: ConnectionId, format: Format) -> Option<Change> {
         let entry = self.members.get(&connection)?;
         let (user, info) = (Arc::clone(&entry.user), entry.info.clone());
-        let is_last = self.users.get(&user)?.connections == 1;
+        let connections = &self.users.get(&user)?.connections;
+        let remaining = match connections[..] {
+            [.., earlier, last] if last == connection && !self.lists_connections => {
+                Some(self.members[&earlier].as_user()).filter(|it| it.info != info)
+            }
+            _ => None,
+        };
         Some(Change::Went {
             connection,
             user,
-            is_last,
-            info,
+            is_last: connections.len() == 1,
+            infos: Infos {
+                own: info.filter(|_| !format.is_one()),
+                remaining: remaining.filter(|_| format >= Format::Four),
+            }
+            .boxed(),
         })
     }
 
@@ -161,28 +177,20 @@ impl Roster {
             Some((id, _)) => Arc::clone(id),
             None => Arc::clone(&user.id),
         };
-        let (own, of_user) = match self.lists_connections {
-            true => (user.info.clone(), None),
-            false => (None, user.info.clone()),
-        };
-        self.texts += own.as_ref().map_or(0, |info| info.len());
-        let here = self
-            .users
-            .entry(Arc::clone(&id))
-            .or_insert_with(|| UserEntry {
-                info: of_user,
-                connections: 0,
-            });
-        if here.connections == 0 {
-            self.texts += here.texts(&id);
+        let connections = &mut self.users.entry(Arc::clone(&id)).or_default().connections;
+        if connections.is_empty() {
+            self.texts += id.len();
+            // Most users have one.
+            connections.reserve_exact(1);
         }
-        here.connections += 1;
+        connections.push(*connection);
         let entry = MemberEntry {
             user: id,
-            info: own,
+            info: user.info.clone(),
             gateway: gateway.clone(),
             is_confirmed,
         };
+        self.texts += entry.info_bytes();
         self.members.insert(*connection, entry);
     }
 
@@ -194,10 +202,13 @@ impl Roster {
             .users
             .get_mut(&entry.user)
             .expect("each member has a user in the index");
-        self.texts -= entry.info.as_ref().map_or(0, |info| info.len());
-        user.connections -= 1;
-        if user.connections == 0 {
-            self.texts -= user.texts(&entry.user);
+        self.texts -= entry.info_bytes();
+        user.connections.retain(|other| *other != connection);
+        if user.connections.len() * 4 < user.connections.capacity() {
+            user.connections.shrink_to_fit();
+        }
+        if user.connections.is_empty() {
+            self.texts -= entry.user.len();
             self.users.remove(&entry.user);
         }
         assert!(
@@ -265,6 +276,14 @@ impl Roster {
         self.users.len()
     }
 
+    /// The number of places that are taken.
+    pub fn listed(&self) -> usize {
+        match self.lists_connections {
+            true => self.members.len(),
+            false => self.users.len(),
+        }
+    }
+
     /// The number of connections of all users.
     pub fn members(&self) -> usize {
         self.members.len()
@@ -277,7 +296,8 @@ impl Roster {
         let mut page = Vec::new();
         let mut bytes = 0;
         for (id, here) in self.users.range::<str, _>((from, Bound::Unbounded)) {
-            let info = here.info.clone();
+            let latest = here.connections.last().filter(|_| !self.lists_connections);
+            let info = latest.and_then(|latest| self.members[latest].info.clone());
             bytes += USER_BYTES + id.len() + info.as_ref().map_or(0, |info| info.len());
             if bytes > limit.share(PAGE_BYTES_MAX) && !page.is_empty() {
                 return (page, true);
@@ -298,16 +318,11 @@ impl Roster {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         let (mut page, mut bytes) = (Vec::new(), 0);
         for (&connection, entry) in self.members.range((from, Bound::Unbounded)) {
-            let here = &self.users[&entry.user];
-            bytes += MEMBER_BYTES + here.texts(&entry.user);
-            bytes += entry.info.as_ref().map_or(0, |info| info.len());
+            bytes += MEMBER_BYTES + entry.user.len() + entry.info_bytes();
             if bytes > limit.share(PAGE_BYTES_MAX) && !page.is_empty() {
                 return (page, true);
             }
-            let user = User {
-                id: Arc::clone(&entry.user),
-                info: entry.info.clone().or_else(|| here.info.clone()),
-            };
+            let user = entry.as_user();
             page.push(Member { connection, user });
         }
         (page, false)
@@ -321,7 +336,7 @@ impl Roster {
         debug_assert_eq!(
             self.users
                 .values()
-                .map(|user| user.connections as usize)
+                .map(|user| user.connections.len())
                 .sum::<usize>(),
             self.members.len(),
             "the index of users counts each member once"
@@ -329,22 +344,19 @@ impl Roster {
         let mut gateways: Vec<GatewayRef> = self.gateways().cloned().collect();
         gateways.sort_unstable();
         gateways.dedup();
-        let mut connections: BTreeMap<_, Vec<(ConnectionId, u32)>> = BTreeMap::new();
-        for (connection, entry) in &self.members {
+        let mut users: Vec<UserPiece> = Vec::new();
+        for connection in self.users.values().flat_map(|user| &user.connections) {
+            let entry = &self.members[connection];
             let gateway = gateways.binary_search(&entry.gateway).unwrap_or_default();
-            let of_user = connections.entry((&entry.user, &entry.info)).or_default();
-            of_user.push((*connection, gateway as u32));
+            let (user, at) = (entry.as_user(), (*connection, gateway as u32));
+            match users.last_mut().filter(|last| last.user == user) {
+                Some(last) => last.connections.push(at),
+                None => users.push(UserPiece {
+                    user,
+                    connections: vec![at],
+                }),
+            }
         }
-        let users = connections
-            .into_iter()
-            .map(|((id, own), connections)| UserPiece {
-                user: User {
-                    id: Arc::clone(id),
-                    info: own.clone().or_else(|| self.users.get(id)?.info.clone()),
-                },
-                connections,
-            });
-        let users = users.collect();
         Some(RosterPiece { gateways, users })
     }
 
@@ -406,7 +418,8 @@ mod tests {
         let mut roster = Roster::default();
         here(&mut roster, 1, "a");
         here(&mut roster, 2, "a");
-        let went = |roster: &Roster, number| roster.without(connection(number)).unwrap();
+        let went =
+            |roster: &Roster, number| roster.without(connection(number), Format::LATEST).unwrap();
         let first = went(&roster, 1);
         assert!(matches!(first, Change::Went { is_last: false, .. }));
         roster.exit(connection(1));
@@ -415,7 +428,7 @@ mod tests {
         assert!(matches!(last, Change::Went { is_last: true, .. }));
         roster.exit(connection(2));
         assert!(roster.is_empty());
-        assert_eq!(roster.without(connection(2)), None);
+        assert_eq!(roster.without(connection(2), Format::LATEST), None);
     }
 
     #[test]
@@ -506,7 +519,7 @@ mod tests {
                     let one = member(number, &format!("u{user}"));
                     (roster.admit(&gateway(1), &one, None) == Admission::New).then(|| roster.with(one))
                 } else {
-                    roster.without(connection(number))
+                    roster.without(connection(number), Format::LATEST)
                 };
                 if let Some(change) = change {
                     match &change {
@@ -522,6 +535,10 @@ mod tests {
             let piece = roster.piece();
             let copy = piece.as_ref().map(|piece| Roster::of_piece(piece, false)).unwrap_or_default();
             prop_assert_eq!(copy.page(None, PayloadLimit::default()), roster.page(None, PayloadLimit::default()));
+            for user in users.iter() {
+                let mut living = roster.members.values();
+                prop_assert!(living.any(|member| member.as_user() == *user));
+            }
             prop_assert_eq!(copy.members(), roster.members());
             prop_assert_eq!(copy.piece(), piece);
         }

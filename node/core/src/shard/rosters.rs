@@ -48,6 +48,9 @@ impl MemberCounts {
 pub(super) struct MemberRef {
     pub(super) key: ChannelKey,
     pub(super) connection: ConnectionId,
+    /// Whether its gateway has ended before it could state the member to this owner, as in the restart of
+    /// a single server. Its client may need long to return.
+    pub(super) is_orphan: bool,
 }
 
 fn account(roster: &Roster) -> Account {
@@ -57,11 +60,14 @@ fn account(roster: &Roster) -> Account {
 fn selected(
     key: &ChannelKey,
     roster: &Roster,
+    living: Option<&GatewayRef>,
     is_selected: impl Fn(&GatewayRef, bool) -> bool,
 ) -> Vec<MemberRef> {
     let member = |connection| MemberRef {
         key: key.clone(),
         connection,
+        is_orphan: (roster.sources(Some(connection)))
+            .any(|(gateway, is_confirmed)| !is_confirmed && Some(gateway) != living),
     };
     roster.select(is_selected).into_iter().map(member).collect()
 }
@@ -118,7 +124,7 @@ impl Rosters {
             .by_key
             .range::<ChannelKey, _>((from, Bound::Unbounded))
             .next()?;
-        Some((key.clone(), selected(key, roster, &is_selected)))
+        Some((key.clone(), selected(key, roster, None, &is_selected)))
     }
 
     /// The members of a gateway that it has not stated to this owner: they left while the shard
@@ -130,7 +136,7 @@ impl Rosters {
             return Vec::new();
         }
         let all = self.by_key.iter();
-        all.flat_map(|(key, roster)| selected(key, roster, is_unstated))
+        all.flat_map(|(key, roster)| selected(key, roster, Some(from), is_unstated))
             .collect()
     }
 

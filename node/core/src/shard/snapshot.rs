@@ -153,7 +153,7 @@ impl Shard {
                 .filter(|(_, channel)| !channel.is_unreplicated)?;
             let piece = channel.piece(clock, key.clone());
             let records = complete(now, piece, channels);
-            Some(match self.format.is_one() {
+            Some(match self.channels.format.is_one() {
                 true => Vec::from_iter(records),
                 false => records.flat_map(fragments::split).collect(),
             })
@@ -190,7 +190,7 @@ fn head(
 }
 
 fn branches(shard: &Shard) -> Vec<Record> {
-    match shard.format >= Format::Four {
+    match shard.channels.format >= Format::Four {
         true => chunks(&shard.channels.epochs.all_branches(), Record::Branches).collect(),
         false => Vec::new(),
     }
@@ -218,18 +218,20 @@ fn chunks<T: Clone>(pieces: &[T], record: fn(Vec<T>) -> Record) -> impl Iterator
 /// The records for a channel: its state with its members, its skipped entries, and its cached event.
 fn complete(
     now: Timestamp,
-    channel: ChannelPiece,
+    mut channel: ChannelPiece,
     channels: &Channels,
 ) -> impl Iterator<Item = Record> + use<> {
+    if channels.format < Format::Four {
+        channel.keep_last(channel.dense());
+    }
     let key = &channel.key;
     let cached = channels.caches.get(now, key).map(|cached| Record::Cached {
         key: key.clone(),
         cached,
     });
-    let kept = channel.past.len() - channel.retired as usize;
-    let skipped = channels
-        .get(key)
-        .and_then(|it| it.skipped_record(key, kept));
+    let first = channel.past.get(channel.retired as usize);
+    let skipped = channels.get(key).filter(|_| !channels.format.is_one());
+    let skipped = skipped.and_then(|it| it.skipped_record(key, first.map(|(_, it)| it.offset)));
     let state = match channels.rosters.get(key).and_then(Roster::piece) {
         Some(roster) => Record::Presence(Box::new(PresencePiece { channel, roster })),
         None => Record::Channel(Box::new(channel)),

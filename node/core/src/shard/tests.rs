@@ -103,6 +103,7 @@ fn join_since(channel: &str, version: u64, since: Since) -> Request {
         is_counted: false,
         bytes_max: None,
         is_signed: false,
+        counted: 0,
     })
 }
 

@@ -107,6 +107,14 @@ kinds! {
         "If ordinary clients were closed, raise its memory limit or add gateways. `dunlin inspect largest` lists the connections with the most channels.",
     );
 
+    /// A channel has more than 10,000 members, and its app states no `listed_max`.
+    LIST_EXCEEDED = Kind::new(
+        "member_list_exceeded",
+        Impact::Risk,
+        "A channel has more members than its list",
+        "Further members are only counted: lists and webhooks leave them out. Set listed_max for the app, such as 500. A short list also makes joins cheap.",
+    );
+
     /// The limit allows fewer clients than `connections_max`.
     FEW_OPEN_FILES = Kind::new(
         "few_open_files",

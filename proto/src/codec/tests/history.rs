@@ -118,7 +118,11 @@ fn golden_leave_with_the_information_of_its_member() {
         connection: member().connection,
         user: "u".into(),
         is_last: true,
-        info: Some("{}".into()),
+        infos: crate::presence::Infos {
+            own: Some("{}".into()),
+            remaining: None,
+        }
+        .boxed(),
     };
     check_body(
         Body::Member(change),

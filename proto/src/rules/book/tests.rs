@@ -1,5 +1,6 @@
 use super::*;
 use crate::format::Format;
+use crate::namespace::Presence;
 
 fn entry(pattern: &str, change: impl FnOnce(&mut Namespace)) -> Namespace {
     let mut entry = Namespace {

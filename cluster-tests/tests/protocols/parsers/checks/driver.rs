@@ -15,6 +15,7 @@ use proto::channel::ChannelKey;
 use proto::content::Content;
 use proto::id::{GatewayRef, Incarnation};
 use proto::position::{Epoch, Gap, GapReason, Offset, Position};
+use proto::presence::MemberKind;
 use proto::publication::{Body, Publication};
 use proto::time::Timestamp;
 
@@ -193,7 +194,7 @@ impl Driver {
                 let step = Step::Registered {
                     place,
                     connection: member.connection,
-                    result: Ok(()),
+                    result: Ok(MemberKind::Listed),
                 };
                 self.handle(Input::Step(key, step));
             }
@@ -215,5 +216,6 @@ fn resumed(cursor: Position) -> Step {
         worker: WorkerId(0),
         cursor,
         resumption,
+        changes_after: Offset::ZERO,
     }
 }

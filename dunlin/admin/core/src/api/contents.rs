@@ -31,6 +31,8 @@ pub struct Members {
     /// The first users, in order.
     pub ids: Option<Vec<String>>,
     pub connections: BTreeMap<GatewayId, u32>,
+    /// The connections beyond the list.
+    pub counted: u32,
 }
 
 impl RecentPublication {
@@ -62,6 +64,7 @@ impl Members {
             users: members.users,
             ids: may_read.then_some(members.ids),
             connections: members.connections,
+            counted: members.counted,
         }
     }
 }
@@ -101,6 +104,7 @@ mod tests {
             users: 1,
             ids: vec!["ann".into()],
             connections: BTreeMap::new(),
+            counted: 0,
         };
         assert_eq!(Members::of(members, false).ids, None);
     }

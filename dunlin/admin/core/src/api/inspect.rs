@@ -200,6 +200,18 @@ pub struct Channel {
     pub fence: u64,
     /// `null` if the channel has no subscribers and no history.
     pub state: Option<ChannelState>,
+    /// Absent if the channel has no members, or its namespace only counts subscribers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub members: Option<MemberCounts>,
+}
+
+/// How many members a channel has.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MemberCounts {
+    /// The users in the list.
+    pub listed: u32,
+    /// The connections beyond it.
+    pub counted: u32,
 }
 
 /// The state of a channel at its owner.

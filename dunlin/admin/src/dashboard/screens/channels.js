@@ -154,12 +154,13 @@ function delays({ findings, channel }, all) {
 
 /** @param {ChannelDetails} details @param {string} app */
 function members({ members }, app) {
-  if (!members?.users) return null;
-  const { users, ids } = members;
+  if (!members?.users && !members?.counted) return null;
+  const { users, ids, counted } = members;
+  const listed = `${count(users)} ${users === 1 ? "member" : "members"}`;
   return h(
     "div",
     {},
-    h("h2", {}, `${count(users)} ${users === 1 ? "member" : "members"}`),
+    h("h2", {}, counted ? `${listed} listed, ${count(counted)} more counted` : listed),
     ids
       ? h(
           "p.members",

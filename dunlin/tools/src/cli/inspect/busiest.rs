@@ -115,6 +115,7 @@ pub(super) fn channels(all: &[BusyChannel]) -> String {
             Some("gateways") => "many gateways",
             Some("size") => "large messages",
             Some("subscribers") => "many subscribers",
+            Some("joins") => "many joins",
             Some(other) => other,
             None => "",
         };

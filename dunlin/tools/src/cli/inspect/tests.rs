@@ -181,6 +181,7 @@ fn channel_is_printed_with_its_followers() {
         owner: life("n", 4),
         fence: 11,
         state: None,
+        members: None,
     };
     assert!(print_channel(&channel).contains("no subscribers"));
     channel.state = Some(ChannelState {

@@ -1,4 +1,5 @@
-//! Members that are only counted. Nodes do not know them, and no gateway has a list of them.
+//! Members that are only counted: all of a channel, or those beyond its list. Nodes do not know them,
+//! and no gateway has a list of them.
 //! A new member receives a sample of the members at its own gateway.
 //!
 //! The number of members is the last sum of the owner, and at least the size of the sample. The
@@ -20,6 +21,8 @@ const KNOWN_MAX: usize = 1_000;
 /// The counted members of a channel.
 #[derive(Debug, Default)]
 pub(super) struct Crowd {
+    /// Whether the channel has listed members too.
+    pub(super) is_beyond_list: bool,
     known: BTreeMap<ConnectionId, User>,
     /// Some of the known users, for all new members. `None`: it is out of date.
     sample: Option<Arc<Users>>,

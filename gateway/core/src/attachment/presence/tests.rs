@@ -63,7 +63,7 @@ impl Owner {
                 connection,
                 user: id.into(),
                 is_last: true,
-                info: None,
+                infos: None,
             }
         };
         self.users.apply(&change);

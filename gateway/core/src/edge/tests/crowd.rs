@@ -64,6 +64,7 @@ impl Bench {
             users: 0,
             complete: true,
             subscribers,
+            counted: 0,
         };
         let result = Ok(QueryAnswer::Channel(counts));
         self.reply(at, "a", Reply::Queried { id, result })

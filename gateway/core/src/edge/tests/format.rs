@@ -115,7 +115,7 @@ fn a_member_of_a_wide_channel_is_refused_in_format_1() {
         place,
         key: wide(),
         member,
-        users_max: None,
+        places: CAPACITY,
         cursor: None,
     };
     let step = Step::Refused {

@@ -8,7 +8,7 @@ use super::*;
 use crate::hub::ConnectionIndex;
 use crate::step::Place;
 
-fn connection(number: u64) -> ConnectionId {
+pub(super) fn connection(number: u64) -> ConnectionId {
     ConnectionId { gateway: 1, number }
 }
 
@@ -27,7 +27,7 @@ fn enter(bench: &mut Bench, at: u64, number: u64) -> Vec<String> {
             connection: connection(number),
             user,
         },
-        users_max: None,
+        places: CAPACITY,
         cursor: None,
     };
     said(bench.tell(at, input))

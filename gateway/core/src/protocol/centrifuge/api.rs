@@ -17,7 +17,7 @@ use super::messages::{ChannelRequest, HistoryRequest, nullable};
 use super::orders::Target;
 use super::{Order, Refusal, Terms, convert, refusal};
 use crate::access;
-use crate::access::{Authorization, Caller, Manage, ReadHistory, ReadMembers};
+use crate::access::{Authorization, Caller, CountMembers, Manage, ReadHistory, ReadMembers};
 
 /// Most bytes of a request that goes to the connections of a user.
 const ORDER_BYTES_MAX: usize = 64 * 1_024;
@@ -41,7 +41,7 @@ pub enum Call {
     /// Changes the standing of the user with this channel.
     Revoke(Authorization<Manage>, StandingRequest),
     Presence(Authorization<ReadMembers>),
-    PresenceStats(Authorization<ReadMembers>),
+    PresenceStats(Authorization<CountMembers>),
     History(Authorization<ReadHistory>, HistoryRequest),
     RemoveHistory(Authorization<Manage>),
     /// The occupied channels that match a pattern.

@@ -69,20 +69,7 @@ impl Centrifuge {
         }
         let lifetime = Expiry::lifetime(subscription.expiry, context.now);
         (result.expires, result.ttl) = (lifetime.expires, lifetime.ttl);
-        let own_join = (is_member && subscription.wants_joins).then(|| {
-            let info = convert::member_info(channel, &self.info, &subscription.info);
-            let info = convert::client_info(
-                channel,
-                Some(context.connection.id()),
-                &self.user,
-                info.as_deref(),
-            );
-            Push {
-                channel: channel.to_string(),
-                join: Some(Membership { info: Some(info) }),
-                ..Push::default()
-            }
-        });
+        let gets_own_join = is_member && subscription.wants_joins && !subscription.is_counted;
         if subscription.origin != Origin::Personal {
             context.act(Action::Accept(Operation::Subscribe));
         }
@@ -145,14 +132,30 @@ impl Centrifuge {
                 );
             }
         }
-        if let Some(join) = own_join {
-            self.send_push(form.push(join), context);
+        if gets_own_join {
+            self.send_own_join(channel, context);
         }
         if let (Some(authorization), Some(lacking)) = (authorization, lacking) {
             self.catch_up(authorization, number, lacking, context);
         }
         self.pass(channel, None, context);
         included
+    }
+
+    /// The join of a member precedes its subscription, so it is not among the steps that it receives.
+    pub(super) fn send_own_join(&mut self, channel: &ChannelName, context: &mut Context<'_>) {
+        let Some(subscription) = self.subscriptions.get(channel.as_str()) else {
+            return;
+        };
+        let info = convert::member_info(channel, &self.info, &subscription.info);
+        let connection = Some(context.connection.id());
+        let info = convert::client_info(channel, connection, &self.user, info.as_deref());
+        let push = Push {
+            channel: channel.to_string(),
+            join: Some(Membership { info: Some(info) }),
+            ..Push::default()
+        };
+        self.send_push(self.form.push(push), context);
     }
 
     /// Chooses what a subscriber gets of a step.

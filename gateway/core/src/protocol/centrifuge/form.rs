@@ -114,11 +114,32 @@ impl Form {
             (_, Some(push)) if self.is_unidirectional() => serde_json::to_string(push),
             _ => serde_json::to_string(reply),
         };
-        let mut json = json.expect("texts and numbers always encode into memory");
-        // SDKs split at line ends. Embedded JSON can only have them as white space.
-        if json.contains('\n') || json.contains('\r') {
-            json = json.replace(['\n', '\r'], "");
+        self.frame_json(one_line(json))
+    }
+
+    /// The bytes of a [shared](Reply::shared) reply with this id.
+    pub(super) fn encode_shared(self, id: u32, shared: &[u8]) -> Bytes {
+        if !self.is_protobuf() {
+            let members = String::from_utf8_lossy(&shared[1..]);
+            return self.frame_json(format!(r#"{{"id":{id},{members}"#));
         }
+        // The concatenation of two messages is their union.
+        let head = Reply {
+            id,
+            ..Reply::default()
+        }
+        .encode_to_vec();
+        let mut bytes = Vec::with_capacity(10 + head.len() + shared.len());
+        prost::encoding::encode_varint((head.len() + shared.len()) as u64, &mut bytes);
+        bytes.extend(head);
+        bytes.extend(shared);
+        match self.transport() {
+            Transport::WebSocket => binary_frame(&bytes),
+            Transport::Stream => bytes.into(),
+        }
+    }
+
+    fn frame_json(self, json: String) -> Bytes {
         match self {
             Self::Events | Self::UniEvents => format!("data: {json}\n\n").into(),
             Self::Stream | Self::UniStream => (json + "\n").into(),
@@ -128,6 +149,25 @@ impl Form {
 
     pub(super) fn push(self, push: Push) -> Bytes {
         self.encode(&push.into())
+    }
+}
+
+impl Reply {
+    /// Encodes a reply without an id, once for all clients that ask the same.
+    pub fn shared(&self, is_protobuf: bool) -> Vec<u8> {
+        match is_protobuf {
+            true => self.encode_to_vec(),
+            false => one_line(serde_json::to_string(self)).into_bytes(),
+        }
+    }
+}
+
+/// SDKs split at line ends. Embedded JSON can only have them as white space.
+fn one_line(json: serde_json::Result<String>) -> String {
+    let json = json.expect("texts and numbers always encode into memory");
+    match json.contains('\n') || json.contains('\r') {
+        true => json.replace(['\n', '\r'], ""),
+        false => json,
     }
 }
 

@@ -22,7 +22,7 @@ use super::messages::{Disconnect, Error, HistoryRequest, Reply};
 use super::refusal::Cause;
 use super::{Form, Refusal, Terms};
 use crate::access;
-use crate::access::{Authorization, ReadHistory, ReadMembers, Subscribe};
+use crate::access::{Authorization, CountMembers, ReadHistory, ReadMembers, Subscribe};
 use crate::protocol::RequestId;
 use crate::token::{self, Grant, Purpose};
 use crate::work::{Kind, Work};
@@ -38,6 +38,9 @@ pub const MISSED_BYTES_MAX: usize = 4 * 1_024 * 1_024;
 pub struct Question {
     pub app: Arc<App>,
     pub ask: Ask,
+    /// Whether a counted member asks about its channel. Any number of them may do so, so their reads wait
+    /// for each other.
+    pub is_of_crowd: bool,
     pub(super) then: Then,
     /// How the client gets a reply.
     pub(super) reply_to: (Form, Option<RequestId>),
@@ -59,8 +62,8 @@ pub enum Ask {
     Publish(Authorization<access::Publish>, Content, String),
     /// Reads at most this many messages.
     History(Authorization<ReadHistory>, HistoryRequest, usize),
-    Presence(Authorization<ReadMembers>),
-    PresenceStats(Authorization<ReadMembers>),
+    Presence(Authorization<ReadMembers>, Option<usize>),
+    PresenceStats(Authorization<CountMembers>),
 }
 
 impl Question {
@@ -81,6 +84,12 @@ impl Question {
             ..reply
         })
     }
+
+    /// The same for a reply that many clients get, from [`Reply::shared`].
+    pub fn encode_shared(&self, reply: &[u8]) -> Bytes {
+        let (form, id) = self.reply_to;
+        form.encode_shared(id.map_or(0, |RequestId(id)| id), reply)
+    }
 }
 
 impl Ask {
@@ -97,7 +106,7 @@ impl Ask {
                 (Kind::ProxyCall(most.unwrap_or(share)), 2 * body.len())
             }
             Self::Publish(_, content, _) => (Kind::Request, content.bytes()),
-            Self::History(..) | Self::Presence(_) => (Kind::Read, 0),
+            Self::History(..) | Self::Presence(..) => (Kind::Read, 0),
             Self::Position(_) | Self::Missed(..) | Self::PresenceStats(_) => (Kind::Request, 0),
         };
         Work { kind, bytes }

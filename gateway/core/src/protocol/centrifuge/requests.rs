@@ -26,6 +26,9 @@ use crate::access::{Authorization, Denial, Proof, PublishAnswer, PublishQuestion
 use crate::limits::Limiter;
 use crate::protocol::{Action, Context, RequestId};
 
+/// Most listed members that a counted one is told of.
+const SAMPLE: usize = 100;
+
 /// The body of a request to a proxy. Each kind has only some of the fields.
 #[derive(Default, Serialize)]
 pub(super) struct ProxyRequest<'a> {
@@ -158,13 +161,22 @@ impl Centrifuge {
                 return self.publish(id, channel, request, context);
             }
             (request, Some(channel)) => {
+                let own = self.subscriptions.get_mut(&channel);
+                let sample = own
+                    .filter(|own| own.is_counted && matches!(request, ShellRequest::Presence(_)))
+                    .map(|own| {
+                        own.has_sample = true;
+                        SAMPLE
+                    });
                 let caller = self.caller(&channel, Proof::None, context);
                 (
                     match request {
                         ShellRequest::History(request) => {
                             Ask::History(caller.require(&channel)?, request, settings.history_limit)
                         }
-                        ShellRequest::Presence(_) => Ask::Presence(caller.require(&channel)?),
+                        ShellRequest::Presence(_) => {
+                            Ask::Presence(caller.require(&channel)?, sample)
+                        }
                         _ => Ask::PresenceStats(caller.require(&channel)?),
                     },
                     channel,
@@ -335,7 +347,7 @@ impl Centrifuge {
             user: (!self.user.is_empty()).then(|| (*self.user).into()),
             info: convert::member_info(&channel, &self.info, &of_channel),
         };
-        let content = convert::content(app, data, options, Some(publisher))?;
+        let content = app.client_event(convert::content(app, data, options, Some(publisher))?);
         let question = Ask::Publish(authorization, content, options.idempotency_key.clone());
         self.ask(
             question,

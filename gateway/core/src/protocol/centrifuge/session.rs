@@ -8,6 +8,7 @@ use bytes::Bytes;
 use proto::app::centrifuge::{Policy, Settings};
 use proto::channel::ChannelName;
 use proto::console::Operation;
+use proto::namespace::Presence;
 use proto::position::Position;
 use proto::time::{Timestamp, UnixTime};
 
@@ -278,7 +279,7 @@ impl Session for Centrifuge {
                 }
             }
             Notice::Advanced { channel, position } => self.advanced(channel, position, context),
-            Notice::Entered(channel) => self.entered(channel, context),
+            Notice::Entered(channel, kind) => self.entered(channel, kind, context),
             Notice::NotJoined { channel, code, .. } => self.fail(channel, code.into(), context),
             _ => {}
         }
@@ -444,6 +445,13 @@ impl Centrifuge {
         }
     }
 
+    fn is_counted(&self, channel: &ChannelName, context: &Context<'_>) -> bool {
+        let own = self.subscriptions.get(channel.as_str());
+        own.is_some_and(|it| {
+            it.is_counted || context.rules(channel).presence == Some(Presence::Count)
+        })
+    }
+
     /// Asks the shell.
     pub(super) fn ask(
         &self,
@@ -460,9 +468,12 @@ impl Centrifuge {
         if let Then::Authorize(channel, _) = &then {
             work.bytes += self.subscriptions.requested_bytes(channel);
         }
+        let is_of_crowd =
+            matches!(&then, Then::Reply(_, channel) if self.is_counted(channel, context));
         let question = Opaque::new(Question {
             app,
             ask,
+            is_of_crowd,
             then,
             reply_to: (self.form, request),
         });
@@ -595,11 +606,15 @@ impl Centrifuge {
                 .take_if(|until| *until <= heard_at + settings.pong_timeout);
         }
         if self.pong_until.is_some_and(|until| until <= now) {
-            if !self.is_waiting() && !context.has_held_input {
+            let patience = if self.is_waiting() || context.has_held_input {
+                // The pong may be among the commands that wait.
+                Duration::from_secs(1)
+            } else if context.may_be_reading() {
+                crate::protocol::keepalive::PONG_TIMEOUT
+            } else {
                 return Err(disconnect::NO_PONG.into());
-            }
-            // The pong may be among the commands that wait.
-            self.pong_until = Some(now + Duration::from_secs(1));
+            };
+            self.pong_until = Some(now + patience);
         }
         if now < self.ping_at {
             return Ok(());

@@ -12,7 +12,7 @@ use proto::error::ErrorCode;
 use proto::message::ReadFrom;
 use proto::outcome::Operation;
 use proto::position::{Offset, Position};
-use proto::presence::User;
+use proto::presence::{MemberKind, Promotion, User};
 
 use super::broadcasts::{CHOSEN, JSON, PROTOBUF};
 use super::codes::{Code, disconnect, error, unsubscribe};
@@ -381,14 +381,36 @@ impl Centrifuge {
         self.advance(channel, context);
     }
 
-    /// The owner has confirmed a membership.
-    pub(super) fn entered(&mut self, channel: &ChannelName, context: &mut Context<'_>) {
-        let pending = self
-            .subscriptions
-            .get(channel.as_str())
-            .and_then(|known| known.pending.as_ref());
-        if pending.is_some_and(|pending| pending.stage == Stage::Entering) {
-            self.advance(channel, context);
+    /// The client is a member, or a counted member has got a place in the list.
+    pub(super) fn entered(
+        &mut self,
+        channel: &ChannelName,
+        kind: MemberKind,
+        context: &mut Context<'_>,
+    ) {
+        let Some(subscription) = self.subscriptions.get_mut(channel) else {
+            return;
+        };
+        let is_counted = kind == MemberKind::Counted;
+        let was_counted = std::mem::replace(&mut subscription.is_counted, is_counted);
+        let begins_to_listen = was_counted && !is_counted && subscription.wants_joins;
+        match subscription.pending.as_ref().map(|pending| pending.stage) {
+            Some(Stage::Entering) => self.advance(channel, context),
+            // Its list lacks the changes so far. A page asks again when it has subscribed.
+            None if begins_to_listen && subscription.has_sample => {
+                let (own, of_server) = (
+                    unsubscribe::INSUFFICIENT_STATE,
+                    disconnect::INSUFFICIENT_STATE,
+                );
+                self.announce_end(channel, own, of_server, context);
+            }
+            stage if begins_to_listen => {
+                context.act(Action::Listen(channel.clone()));
+                if stage.is_none() {
+                    self.send_own_join(channel, context);
+                }
+            }
+            _ => {}
         }
     }
 
@@ -400,6 +422,9 @@ impl Centrifuge {
             filter,
             ordered,
             wants_joins,
+            is_counted,
+            is_recoverable,
+            origin,
             ..
         }) = self.subscriptions.get_mut(channel)
         else {
@@ -414,7 +439,14 @@ impl Centrifuge {
                 id: (*self.user).into(),
                 info: convert::member_info(channel, &self.info, info),
             };
-            return context.act(Action::Enter(authorization, user));
+            // One that gets joins may have to subscribe again then, which must cost no message.
+            let can_repeat =
+                *is_recoverable && *origin == Origin::Client && self.library.resubscribes();
+            let promotion = match can_repeat || !*wants_joins {
+                true => Promotion::Possible,
+                false => Promotion::Never,
+            };
+            return context.act(Action::Enter(authorization, user, promotion));
         }
         pending.stage = Stage::Subscribing;
         let is_plain = filter.is_none()
@@ -428,6 +460,7 @@ impl Centrifuge {
         };
         context.act(Action::Subscribe(protocol::Subscription {
             is_filtered: encoding == CHOSEN,
+            is_listener: pending.is_member && *wants_joins && !*is_counted,
             recover: pending.recover,
             ..protocol::Subscription::new(authorization, encoding)
         }));
@@ -439,6 +472,15 @@ impl Centrifuge {
         name: &str,
         context: &mut Context<'_>,
     ) -> Option<Subscription> {
+        self.remove(name, Action::Unsubscribe, context)
+    }
+
+    fn remove(
+        &mut self,
+        name: &str,
+        action: fn(ChannelName) -> Action,
+        context: &mut Context<'_>,
+    ) -> Option<Subscription> {
         let subscription = self.subscriptions.remove(name)?;
         context.release(
             subscription
@@ -446,7 +488,7 @@ impl Centrifuge {
                 .as_ref()
                 .map_or(0, |filter| filter.bytes()),
         );
-        context.act(Action::Unsubscribe(subscription.channel.clone()));
+        context.act(action(subscription.channel.clone()));
         Some(subscription)
     }
 
@@ -465,8 +507,28 @@ impl Centrifuge {
                 false => protocol::Note::Revocation(channel.clone(), reason),
             });
         }
+        self.announce_end(channel, Code(code, reason), of_server, context);
+    }
+
+    fn announce_end(
+        &mut self,
+        channel: &ChannelName,
+        Code(code, reason): Code,
+        of_server: Code,
+        context: &mut Context<'_>,
+    ) {
+        // A new connection is another member.
+        let origin = self.subscriptions.get(channel.as_str()).map(|it| it.origin);
+        let is_repeated = code != unsubscribe::BY_SERVER.0
+            && (origin == Some(Origin::Client) && self.library.resubscribes()
+                || !channel.kind().lists_connections());
+        let action = if is_repeated {
+            Action::Interrupt
+        } else {
+            Action::Unsubscribe
+        };
         match self
-            .unsubscribe(channel.as_str(), context)
+            .remove(channel.as_str(), action, context)
             .map(|ended| ended.origin)
         {
             Some(origin)
@@ -507,7 +569,14 @@ impl Centrifuge {
             );
         }
 
-        let failed = self.unsubscribe(channel.as_str(), context);
+        // The next try must not add a leave and a join to the work of an owner that is late.
+        let is_late = refusal.cause == Cause::Cluster(ErrorCode::Unavailable);
+        let action = if is_late {
+            Action::Interrupt
+        } else {
+            Action::Unsubscribe
+        };
+        let failed = self.remove(channel.as_str(), action, context);
         let id = failed
             .as_ref()
             .and_then(|failed| failed.pending.as_ref()?.id);

@@ -39,6 +39,10 @@ pub(super) struct Subscription {
     /// Set if the server API has ordered it.
     pub(super) ordered: Option<Box<Ordered>>,
     pub(super) wants_joins: bool,
+    /// Whether it is a member beyond the list, which gets no joins.
+    pub(super) is_counted: bool,
+    /// Whether it has asked for the members while it was counted.
+    pub(super) has_sample: bool,
     /// What has allowed it. `None`: nothing has yet.
     pub(super) basis: Option<Basis>,
     pub(super) is_recoverable: bool,
@@ -168,6 +172,8 @@ impl Subscriptions {
                 filter: None,
                 ordered: None,
                 wants_joins: false,
+                is_counted: false,
+                has_sample: false,
                 basis: None,
                 is_recoverable: false,
                 needs_epoch: false,

@@ -240,7 +240,7 @@ impl Client {
     fn subscribe(&mut self, channel: &str) {
         self.send("subscribe", &json!({ "channel": channel }));
         let channel = channel.parse().unwrap();
-        let entered = Notice::Entered(&channel);
+        let entered = Notice::Entered(&channel, proto::presence::MemberKind::Listed);
         let response = (self.harness).call(|session, context| session.notify(entered, context));
         self.keep(response);
         self.acknowledge(None, None, &[]);

@@ -24,7 +24,7 @@ pub(super) fn not_entered(channel: &ChannelName, code: ErrorCode) -> ServerMessa
         ErrorCode::RosterFull => (
             "LimitReached",
             format!(
-                "{channel} has reached its maximum number of members (users_max); for larger channels, set presence = \"count\" in their namespace"
+                "{channel} has reached its maximum number of members (users_max); to count further members, set listed_max in its place, or presence = \"count\" in the namespace"
             ),
         ),
         ErrorCode::UpgradePending => (
@@ -75,7 +75,7 @@ mod tests {
         };
         assert_eq!(status, 403);
         assert!(message.contains("users_max"), "{message}");
-        assert!(message.contains("presence = \"count\""), "{message}");
+        assert!(message.contains("listed_max"), "{message}");
     }
 
     #[test]

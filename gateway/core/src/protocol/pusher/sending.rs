@@ -89,6 +89,7 @@ impl PusherSession {
                 let content = Content::new(event.event, event.data)
                     .excluding(connection)
                     .with_publisher(publisher);
+                let content = context.connection.app().client_event(content);
                 context.act(Action::Publish {
                     authorization,
                     content,

@@ -194,7 +194,7 @@ impl Session for PusherSession {
             Notice::Watched(news) => ServerMessage::Watched(news),
             Notice::NotPublished { event, code, .. } => not_published(event, code),
             Notice::RateLimited(message) => error(Some(MESSAGE_REJECTED), message),
-            Notice::Entered(_)
+            Notice::Entered(..)
             | Notice::Announcement(_)
             | Notice::Moving(_)
             | Notice::CachedLater(_) => return,

@@ -1,11 +1,12 @@
 //! The blocks that all streams share.
 
+use proto::channel::{ChannelKind, ChannelName};
 use proto::publication::Body;
 use proto::surrogates;
 
 use super::{body, gap, position_block, tail};
 use crate::broadcast::{Broadcast, Content};
-use crate::protocol::{Encoded, Encoder, Encoding, pusher};
+use crate::protocol::{Encoded, Encoder, Encoding, Opaque, SharedFrame, pusher};
 
 /// A whole block, for streams of one channel.
 pub(super) const BLOCK: Encoding = Encoding::named("sse");
@@ -43,12 +44,28 @@ fn block(broadcast: &Broadcast) -> Encoded {
     match fields(broadcast) {
         Some(fields) => Encoded::Frame((fields + &tail(&cursor)).into()),
         None if is_branch(broadcast) => Encoded::Position(position_block(&cursor).into()),
-        None => Encoded::Nothing,
+        None => count(broadcast),
     }
 }
 
 fn without_id(broadcast: &Broadcast) -> Encoded {
-    fields(broadcast).map_or(Encoded::Nothing, |fields| Encoded::Frame(fields.into()))
+    fields(broadcast).map_or_else(|| count(broadcast), |fields| Encoded::Frame(fields.into()))
+}
+
+/// The number of members as a whole block. The session decides whether its stream gets it.
+fn count(broadcast: &Broadcast) -> Encoded {
+    let channel = &broadcast.key.channel;
+    match broadcast.content {
+        Content::Count(count) if channel.kind() == ChannelKind::Presence => {
+            Encoded::Parsed(Opaque::new(count_block(channel, count)))
+        }
+        _ => Encoded::Nothing,
+    }
+}
+
+pub(super) fn count_block(channel: &ChannelName, count: u32) -> SharedFrame {
+    let data = serde_json::json!({ "channel": channel, "count": count });
+    (body("dunlin:count", &data.to_string()) + "\n").into()
 }
 
 fn envelope(broadcast: &Broadcast) -> Encoded {

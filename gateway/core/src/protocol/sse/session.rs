@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use proto::channel::ChannelName;
+use proto::channel::{ChannelKind, ChannelName};
 use proto::position::Position;
 use proto::time::Timestamp;
 
@@ -14,7 +14,7 @@ use crate::broadcast::Broadcast;
 use crate::history::Rewind;
 use crate::protocol::{
     Action, Activity, Close, CloseReason, Context, Encoded, Encoding, Farewell, Notice, Profile,
-    Progress, Recover, Session, Subscription,
+    Progress, Recover, Session, SharedFrame, Subscription,
 };
 
 /// After how long without a write a stream receives a ping.
@@ -52,6 +52,8 @@ struct EventStream {
     has_new_position: bool,
     /// Whether no block has ended the line with `retry`, by which the response begins.
     is_at_start: bool,
+    /// Whether it is a counted member of its presence channels, which needs a user.
+    is_member: bool,
     valid_for: Option<Duration>,
     rewind: Option<Rewind>,
     /// Until the stream is open.
@@ -87,6 +89,7 @@ pub fn session(request: Request) -> Box<dyn Session> {
             ),
         rewind,
         authorizations,
+        is_member: user.is_some(),
         user,
         has_new_position: false,
         is_at_start: true,
@@ -129,6 +132,9 @@ impl Session for EventStream {
             if authorization.channel().user().is_some() {
                 continue;
             }
+            if self.is_member && authorization.channel().kind() == ChannelKind::Presence {
+                context.act(Action::Attend(authorization.clone()));
+            }
             context.act(Action::Subscribe(Subscription {
                 is_filtered,
                 recover: cursor.map_or(without_cursor, Recover::From),
@@ -169,6 +175,9 @@ impl Session for EventStream {
                 context.act(Action::Close(close));
             }
             Notice::Advanced { channel, position } => self.set(channel, Some(position)),
+            Notice::Count { channel, count } if channel.kind() == ChannelKind::Presence => {
+                self.send_count(&super::broadcasts::count_block(channel, count), context);
+            }
             Notice::Moving(progress) => context.send(self.last_block(progress).into()),
             _ => {}
         }
@@ -182,6 +191,12 @@ impl Session for EventStream {
                 || !self.channels.contains(channel))
         {
             return;
+        }
+        if let Encoded::Parsed(count) = broadcast.encoded(self.body) {
+            return count
+                .get()
+                .into_iter()
+                .for_each(|it| self.send_count(it, context));
         }
         self.set(&broadcast.key.channel, Some(broadcast.position()));
         if let Encoded::Frame(body) = broadcast.encoded(self.body) {
@@ -285,6 +300,13 @@ impl EventStream {
     fn end_start(&mut self, context: &mut Context<'_>) {
         if self.is_at_start {
             self.send_ping(context);
+        }
+    }
+
+    fn send_count(&mut self, block: &SharedFrame, context: &mut Context<'_>) {
+        if self.is_member {
+            self.end_start(context);
+            context.send_shared(block);
         }
     }
 

@@ -25,7 +25,11 @@ impl<S: io::Write> Clients<S> {
                 let old = open.connection.app();
                 let begins_to_count = app.subscription_count && !old.subscription_count
                     || is_listed(app) && !is_listed(old);
+                let has_other_list = app.bounds.listed_max != old.bounds.listed_max;
                 open.connection.set_app(Arc::clone(app), now);
+                if has_other_list {
+                    self.queue(index, Task::Relist);
+                }
                 if begins_to_count {
                     self.queue(index, Task::Recount(Arc::clone(app)));
                 }

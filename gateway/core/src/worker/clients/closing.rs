@@ -20,7 +20,7 @@ use crate::workers::ConnectionIndex;
 /// Labels of metrics for ends that have no [`CloseReason`].
 pub(in crate::worker) const CLIENT_CLOSED: &str = "client_closed";
 const CLIENT_GONE: &str = "client_gone";
-const SHUTDOWN: &str = "shutdown";
+pub(in crate::worker) const SHUTDOWN: &str = "shutdown";
 const PANIC: &str = "panic";
 
 /// Most channels of a slow client that the log names.

@@ -223,7 +223,7 @@ impl<S: io::Write> Clients<S> {
     /// A session asks for a membership, or for the channel of a user, only with a proof.
     pub(super) fn observe_action(&mut self, index: ConnectionIndex, action: &Action) {
         match action {
-            Action::Join(_, user) | Action::Enter(_, user) => {
+            Action::Join(_, user) | Action::Enter(_, user, _) => {
                 self.identify(index, Arc::clone(&user.id))
             }
             Action::Identify(channel) | Action::Authenticate { user: channel, .. } => {

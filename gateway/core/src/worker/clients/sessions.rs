@@ -135,13 +135,19 @@ impl<S: io::Write> Clients<S> {
         match action {
             Action::Subscribe(subscription) => self.queue(index, Task::Subscribe(subscription)),
             Action::Join(subscription, user) => self.queue(index, Task::Join(subscription, user)),
-            Action::Enter(authorization, user) => {
-                self.queue(index, Task::Enter(authorization.channel().clone(), user))
-            }
+            Action::Enter(authorization, user, promotion) => self.queue(
+                index,
+                Task::Enter(authorization.channel().clone(), user, promotion),
+            ),
             Action::Identify(channel) => self.queue(index, Task::Identify(channel)),
             Action::Authenticate { .. } => {}
             Action::Receive(bytes) => self.hold(index, HeldInput::Plain(Message::Binary(bytes), 0)),
-            Action::Unsubscribe(channel) => self.queue(index, Task::Unsubscribe(channel)),
+            Action::Attend(authorization) => {
+                self.queue(index, Task::Attend(authorization.channel().clone()))
+            }
+            Action::Listen(channel) => self.queue(index, Task::Listen(channel)),
+            Action::Unsubscribe(channel) => self.queue(index, Task::Unsubscribe(channel, false)),
+            Action::Interrupt(channel) => self.queue(index, Task::Unsubscribe(channel, true)),
             Action::Watch {
                 own,
                 users,

@@ -70,7 +70,7 @@ fn with_member_of(slow: Slow, presence: Presence) -> (Bench, ConnectionIndex, So
         connection: member.connection,
         position: at(0),
         users: Arc::new([user("me"), user("other")].into_iter().collect::<Users>()),
-        count: Some(123_456),
+        count: (presence == Presence::Count).then_some(123_456),
         kept: None,
         missed: None,
     };
@@ -151,6 +151,7 @@ fn a_member_that_has_missed_changes_of_a_list_does_not_receive_them() {
         worker: WorkerId(0),
         cursor,
         resumption: Resumption::Whole(vec![Arc::new(publication)]),
+        changes_after: Offset::ZERO,
     };
     bench.step_of(room(), resumed);
     bench.run();
@@ -181,6 +182,7 @@ fn after_a_gap_only_a_member_with_a_list_is_disconnected() {
             worker: WorkerId(0),
             cursor,
             resumption: Resumption::Gap(gap),
+            changes_after: Offset::ZERO,
         };
         bench.step_of(room(), resumed);
         bench.run();
@@ -196,7 +198,7 @@ fn after_a_gap_only_a_member_with_a_list_is_disconnected() {
 /// The change reaches the member at once, and also waits for a sweep.
 #[test]
 fn a_member_that_catches_up_is_notified_once_of_a_change_of_the_list() {
-    let (mut bench, client, socket) = with_member(Slow::Gap);
+    let (mut bench, client, socket) = with_member_of(Slow::Gap, Presence::List);
     socket.take(0);
     for offset in 1..=5 {
         bench.publish_to(room(), offset, "x".repeat(500));
@@ -215,7 +217,7 @@ fn a_member_that_catches_up_is_notified_once_of_a_change_of_the_list() {
             break;
         };
         let gap = Gap {
-            reason: GapReason::Expired,
+            reason: GapReason::Forgotten,
             earliest: Offset(5),
             latest: at(5),
         };
@@ -223,6 +225,7 @@ fn a_member_that_catches_up_is_notified_once_of_a_change_of_the_list() {
             worker: WorkerId(0),
             cursor,
             resumption: Resumption::Gap(gap),
+            changes_after: Offset::ZERO,
         };
         bench.step_of(room(), resumed);
         bench.run();
@@ -258,4 +261,38 @@ fn a_list_that_cannot_fit_is_not_encoded_and_operators_learn_of_it() {
     let written = socket.take(0);
     assert!(written.contains("4100") && !written.contains("subscription_succeeded"));
     assert!(bench.effects.contains(&reported));
+}
+
+#[test]
+fn only_a_listed_member_needs_joins_and_is_disconnected_without_them() {
+    let message =
+        |offset| Publication::of_owner(Offset(offset), Body::Message(Content::new("e", "d")));
+    // With whether the answer has a hole, and whether the member is disconnected.
+    for (presence, has_hole, is_cut_off) in [
+        (Presence::List, true, true),
+        (Presence::List, false, false),
+        (Presence::Count, true, false),
+    ] {
+        let (mut bench, client, socket) = with_member_of(Slow::Gap, presence);
+        socket.take(0);
+        (1..=9).for_each(|offset| bench.publish_to(room(), offset, "x".repeat(500)));
+        socket.take(usize::MAX);
+        bench.worker.writable(client, &mut bench.effects);
+        let Some(edge::Input::Resume { cursor, .. }) = bench.worker.next_for_edge() else {
+            panic!("the edge is asked for what the member missed");
+        };
+        let offsets = (cursor.offset.0 + 1..=9).filter(|offset| !has_hole || *offset != 8);
+        let resumed = Step::Resumed {
+            worker: WorkerId(0),
+            cursor,
+            resumption: Resumption::Whole(offsets.map(message).map(Arc::new).collect()),
+            changes_after: Offset(9),
+        };
+        bench.step_of(room(), resumed);
+        bench.run();
+        assert_eq!(
+            bench.effects.contains(&Effect::Count(Count::CutOff)),
+            is_cut_off
+        );
+    }
 }

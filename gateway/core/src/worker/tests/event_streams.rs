@@ -46,6 +46,7 @@ impl Bench {
             worker,
             cursor,
             resumption: Resumption::Whole(Vec::new()),
+            changes_after: Offset::ZERO,
         });
         for step in [step].into_iter().chain(resumed) {
             let input = Input::Step(key.clone(), step);

@@ -108,3 +108,24 @@ fn only_revoked_tokens_lose_their_connections() {
     );
     assert!(reported(&bench, &Report::Recheck(recheck::Input::Closed(2))) > 0);
 }
+
+#[test]
+fn a_client_that_is_still_reading_gets_more_time_for_its_pong() {
+    // One refused write is what a new socket does too.
+    for (rooms, is_reading) in [(&[usize::MAX][..], false), (&[1, usize::MAX], true)] {
+        let mut bench = Bench::new(Slow::Gap);
+        let (client, socket) = bench.connect();
+        bench.tick(NOW + Duration::from_secs(121));
+        socket.take(0);
+        bench.worker.clients.send(client, "more".into());
+        bench.run();
+        for room in rooms {
+            socket.take(*room);
+            bench.worker.writable(client, &mut bench.effects);
+        }
+        for (seconds, is_open) in [(155, is_reading), (190, false)] {
+            bench.tick(NOW + Duration::from_secs(seconds));
+            assert_eq!(bench.worker.clients.connection(client).is_some(), is_open);
+        }
+    }
+}

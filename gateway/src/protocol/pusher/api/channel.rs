@@ -16,7 +16,6 @@ use proto::channel::{Alphabet, CACHE_AGE, ChannelName};
 use proto::error::ErrorCode;
 use proto::message::{CachedEvent, ChannelCounts, QueryAnswer, QueryKind};
 use proto::namespace::Presence;
-use proto::presence::User;
 use proto::surrogates;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
@@ -24,10 +23,11 @@ use serde_json::{Map, Value, json};
 use super::access::{
     authenticate, {conclude, of_backend},
 };
-use crate::answers::{self, AnswerRoom};
+use crate::answers;
 use crate::context::Context;
 use crate::core::access::{ReadHistory, ReadMembers};
 use crate::core::work::Party;
+use crate::members::{List, Unanswered};
 use crate::problem::Problem;
 use crate::protocol::pusher::info::Info;
 use crate::request::parameter;
@@ -138,13 +138,17 @@ async fn counts(
         .key()
         .clone();
     let presence = context.book().rules(&key).presence;
-    match context.mesh.query(None, QueryKind::Channel { key }).await {
-        Ok(QueryAnswer::Channel(counts)) => Ok(ChannelCounts {
-            users: user_count(presence, counts.users, counts.subscribers),
-            ..counts
-        }),
-        Ok(_) => Err(Problem::of_owner(ErrorCode::Unavailable)),
-        Err(code) => Err(Problem::of_owner(code)),
+    let counts = context.members.counts(&key).await?;
+    let users = counts.user_count(presence);
+    Ok(ChannelCounts { users, ..counts })
+}
+
+impl From<Unanswered> for Problem {
+    fn from(why: Unanswered) -> Self {
+        match why {
+            Unanswered::Owner(code) => Self::of_owner(code),
+            Unanswered::NoRoom(no_room) => no_room.into(),
+        }
     }
 }
 
@@ -201,42 +205,17 @@ async fn list_users(
         );
         return Err(Problem::new(ErrorCode::BadRequest, message));
     }
-    let mut users = Vec::new();
-    let mut after = None;
-    let mut room = AnswerRoom::new(&context.answers, &app.id, Party::Backend);
-    let complete = loop {
-        room.reserve_page().await?;
-        let what = QueryKind::Roster {
-            key: key.clone(),
-            after: after.take(),
-        };
-        let page = match context.mesh.query(None, what).await {
-            Ok(QueryAnswer::Roster(page)) => page,
-            Ok(_) => return Err(Problem::of_owner(ErrorCode::Unavailable)),
-            Err(code) => return Err(Problem::of_owner(code)),
-        };
-        after = page.users.last().map(|user| user.id.clone());
-        room.add(
-            page.users
-                .iter()
-                .map(|user| user.id.len() + size_of::<User>())
-                .sum(),
-        )
-        .await?;
-        users.extend(
-            page.users
-                .into_iter()
-                .map(|user| ListedUser { id: user.id }),
-        );
-        if !page.more || after.is_none() {
-            break page.complete;
-        }
+    let list = List {
+        key: key.clone(),
+        party: Party::Backend,
+        encoding: "pusher",
+        most: None,
     };
-    Ok(room
-        .encode(move || {
-            serde_json::to_vec(&Users { complete, users }).expect("texts always encode into memory")
-        })
-        .await)
+    let encode = |ids: Vec<_>, complete| {
+        let users = ids.into_iter().map(|id| ListedUser { id }).collect();
+        serde_json::to_vec(&Users { complete, users }).expect("texts always encode into memory")
+    };
+    Ok(context.members.users(list, encode).await?)
 }
 
 /// Authenticates a request that only reads.

@@ -138,6 +138,7 @@ fn join(shard: u16, fence: u64, version: u64) -> Request {
         is_counted: false,
         bytes_max: None,
         is_signed: false,
+        counted: 0,
     })
 }
 

@@ -164,7 +164,10 @@ impl Channels {
         let last = LastPosition {
             position: channel.position(),
             is_unreplicated: channel.is_unreplicated,
-            skipped: channel.skipped().count().try_into().unwrap_or(u32::MAX),
+            skipped: match self.format.is_one() {
+                true => 0,
+                false => channel.skipped().count().try_into().unwrap_or(u32::MAX),
+            },
         };
         self.evict(now, key, last);
         if !last.is_unreplicated {

@@ -96,7 +96,7 @@ impl Channels {
             return;
         }
         // Clients get a gap, instead of other publications than they ask for.
-        if !piece.is_contiguous() {
+        if !piece.is_in_order() {
             piece.past.clear();
         }
         // Before format 4, only the history has the branch points.

@@ -83,6 +83,7 @@ impl World {
             is_counted,
             bytes_max: None,
             is_signed: false,
+            counted: 0,
         });
         self.tell(Input::Request { from, request })
     }

@@ -1,6 +1,8 @@
+use super::missed::ALONG;
 use super::*;
 use proptest::prelude::*;
 use proto::content::Content;
+use proto::format::Format;
 use proto::publication::Body;
 use proto::time::UnixTime;
 use std::time::Duration;
@@ -18,7 +20,7 @@ fn leave(offset: u64, user: &str) -> Arc<Publication> {
         connection: "1.2".parse().unwrap(),
         user: user.into(),
         is_last: true,
-        info: None,
+        infos: None,
     };
     Arc::new(Publication::of_owner(Offset(offset), Body::Member(change)))
 }
@@ -31,7 +33,13 @@ fn offsets(past: &Past) -> Option<Vec<u64>> {
 }
 
 fn since(history: &History, after: u64, head: u64, audience: Audience) -> Option<Vec<u64>> {
-    offsets(&history.since(Offset(after), Offset(head), audience, &[], usize::MAX))
+    offsets(&history.since(
+        Offset(after),
+        Offset(head),
+        (audience, Format::Three),
+        &[],
+        usize::MAX,
+    ))
 }
 
 #[test]
@@ -64,27 +72,86 @@ fn leaves_neither_push_messages_out_nor_cause_a_gap() {
 }
 
 #[test]
-fn leaves_push_messages_out_of_a_presence_channel_only_beyond_their_own_limit() {
-    let (limits, user) = (HistoryLimits::default(), "u".repeat(1_000));
-    let fitting = (MEMBER_BYTES_MAX / leave(2, &user).bytes()) as u64;
-    assert!(fitting > limits.publications.into());
-    let mut history = History::default();
+fn any_number_of_visits_leaves_the_messages_and_a_bounded_history() {
+    let (limits, mut history) = (HistoryLimits::default(), History::default());
     history.set_kind(ChannelKind::Presence);
-    history.append(Timestamp(0), publication(1, 1), &limits);
-    for offset in 2..2 + fitting {
-        history.append(Timestamp(0), leave(offset, &user), &limits);
+    let head = 200_050;
+    for offset in 1..=head {
+        let entry = match offset {
+            ..=50 => publication(offset, 100),
+            _ => leave(offset, "a user"),
+        };
+        history.append(Timestamp(0), entry, &limits);
+        history.release();
     }
-    let (ring, retired, held) = history.piece(Timestamp(0));
-    let mut copy = History::of(Timestamp(0), ring, retired, held);
-    copy.set_kind(ChannelKind::Presence);
-    for mut history in [history, copy] {
-        assert_eq!(history.earliest(Offset(1 + fitting)), Offset(1));
-        let head = Offset(2 + fitting);
-        history.append(Timestamp(0), leave(head.0, &user), &limits);
-        assert_eq!(history.earliest(head), Offset(3));
-        // Format 1 could not store these.
-        assert!(history.skipped(head).is_empty());
-        assert!(history.skipped_before(head, head).is_empty());
+    assert!(history.released_memory() < 3 * 1_024 * 1_024);
+    let audience = (Audience::Client, Format::Four);
+    let all = history.since(Offset(0), Offset(head), audience, &[], usize::MAX);
+    assert_eq!(offsets(&all), Some((1..=50).chain([head]).collect()));
+}
+
+/// The messages that an audience gets after an offset, in as many answers as it takes. `None`: a gap.
+fn missed(
+    history: &History,
+    mut after: u64,
+    head: u64,
+    by: (Audience, Format),
+) -> Option<Vec<u64>> {
+    let mut messages = Vec::new();
+    while after < head {
+        let Past::Publications(all) = history.since(Offset(after), Offset(head), by, &[], 400)
+        else {
+            return None;
+        };
+        let may_have_holes = by == (Audience::Client, Format::Four);
+        let are_in_order = |one: &Arc<Publication>, next: &Arc<Publication>| match may_have_holes {
+            true => one.offset < next.offset,
+            false => one.offset.next() == next.offset,
+        };
+        assert!(all.is_sorted_by(are_in_order));
+        let new = all.iter().filter(|it| it.offset.0 > after);
+        messages.extend(
+            new.filter(|it| it.content().is_some())
+                .map(|it| it.offset.0),
+        );
+        let last = all.last().unwrap().offset.0;
+        assert!(last > after && (may_have_holes || all[0].offset.0 <= after + 1));
+        after = last;
+    }
+    Some(messages)
+}
+
+proptest! {
+    #[test]
+    fn only_a_message_beyond_the_limits_causes_a_gap(
+        entries in prop::collection::vec((0..3_u8, 0..3_u8), 1..60),
+        (publications, uncounted_max) in (1..6_u32, 0..5_u32),
+    ) {
+        let limits = HistoryLimits { publications, ..HistoryLimits::default() };
+        let (mut history, mut messages, head) = (History::default(), Vec::new(), entries.len() as u64);
+        history.set_uncounted_max(uncounted_max);
+        for (offset, (kind, released)) in (1..).zip(entries) {
+            messages.extend((kind == 0).then_some(offset));
+            let entry = if kind == 0 { publication(offset, 1) } else { leave(offset, "u") };
+            history.append(Timestamp(0), entry, &limits);
+            (0..released).for_each(|_| history.release());
+            history.check_invariants(Offset(offset));
+        }
+        let (ring, retired, held) = history.piece(Timestamp(0));
+        let mut copy = History::of(Timestamp(0), ring, retired, held);
+        copy.set_kind(ChannelKind::Presence);
+        copy.add_skipped(history.skipped(Offset(head)), Offset(head));
+        copy.check_invariants(Offset(head));
+        for (history, after) in [&history, &copy].into_iter().flat_map(|it| (0..head).map(move |at| (it, at))) {
+            let wanted = Vec::from_iter(messages.iter().copied().filter(|offset| *offset > after));
+            let expected = Some(wanted.clone()).filter(|it| it.len() <= publications as usize);
+            for format in [Format::Three, Format::Four] {
+                prop_assert_eq!(&missed(history, after, head, (Audience::Client, format)), &expected);
+            }
+            // The repair log may reach further.
+            let of_gateway = missed(history, after, head, (Audience::Gateway, Format::Four));
+            prop_assert!(of_gateway == expected || of_gateway == Some(wanted));
+        }
     }
 }
 
@@ -116,7 +183,15 @@ fn an_answer_ends_early_but_never_empty() {
     for offset in 1..=3 {
         history.append(Timestamp(0), publication(offset, 1_000), &limits);
     }
-    let since = |max| offsets(&history.since(Offset(0), Offset(3), Audience::Gateway, &[], max));
+    let since = |max| {
+        offsets(&history.since(
+            Offset(0),
+            Offset(3),
+            (Audience::Gateway, Format::Four),
+            &[],
+            max,
+        ))
+    };
     assert_eq!(since(1), Some(vec![1]));
     assert_eq!(since(2_500), Some(vec![1, 2]));
     assert_eq!(since(usize::MAX), Some(vec![1, 2, 3]));

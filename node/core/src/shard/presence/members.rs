@@ -3,7 +3,7 @@
 use proto::channel::ChannelKey;
 use proto::id::{ConnectionId, GatewayRef};
 use proto::message::{Enter, Exit, Refusal};
-use proto::presence::Change;
+use proto::presence::{Change, USERS_MAX};
 use proto::publication::{Body, Publication};
 use proto::time::Timestamp;
 
@@ -13,15 +13,18 @@ use crate::shard::capacity::{Capacity, Creator};
 use crate::shard::change::{ChangeKind, ChannelChange};
 use crate::shard::effect::Decision;
 use crate::shard::gateways::Gateways;
+use crate::shard::hooks::Hooks;
 use crate::shard::outcome::Outcome;
 use crate::shard::record::Record;
 use crate::shard::roster::{Admission, Roster};
+use crate::shard::rosters::MemberRef;
 
 /// Changes the rosters at the owner.
 pub(crate) struct Members<'a> {
     appender: Appender<'a>,
     gateways: &'a Gateways,
     capacity: &'a Capacity,
+    hooks: &'a Hooks,
     channel_changes: &'a mut Vec<ChannelChange>,
 }
 
@@ -43,6 +46,7 @@ impl<'a> Members<'a> {
             },
             gateways: &shard.gateways,
             capacity: &shard.capacity,
+            hooks: &shard.hooks,
             channel_changes: &mut shard.channel_changes,
         }
     }
@@ -62,8 +66,13 @@ impl<'a> Members<'a> {
             ..
         } = &mut self.appender;
         let roster = channels.rosters.get(&key).unwrap_or(Roster::empty());
+        // After a restart, users keep their places until webhooks report that they have left.
+        let others = self.hooks.others_in_doubt(&key, &member.user.id);
+        let are_all_kept = others >= users_max.map_or(USERS_MAX, |most| most as usize)
+            && !key.channel.kind().lists_connections();
         match roster.admit(from, &member, users_max) {
             Admission::Full => Err(Refusal::RosterFull),
+            Admission::New if are_all_kept => Err(Refusal::RosterFull),
             Admission::New => {
                 // Until then, the gateway states the members that it had before this owner began.
                 if self.gateways.has_stated(from) {
@@ -102,14 +111,31 @@ impl<'a> Members<'a> {
         }))
     }
 
+    /// Removes a member without a request of its gateway.
+    pub(in crate::shard) fn remove_absent(
+        &mut self,
+        member: MemberRef,
+    ) -> Result<Option<Appended>, Refusal> {
+        let before = self.channel_changes.len();
+        let appended = self.remove(member.key, member.connection)?;
+        if let Some(change) = self
+            .channel_changes
+            .get_mut(before)
+            .filter(|_| member.is_orphan)
+        {
+            change.kind = ChangeKind::UserLost;
+        }
+        Ok(appended)
+    }
+
     /// Removes a member. `None`: there is no such member.
-    pub(crate) fn remove(
+    fn remove(
         &mut self,
         key: ChannelKey,
         connection: ConnectionId,
     ) -> Result<Option<Appended>, Refusal> {
         let roster = self.appender.channels.rosters.get(&key);
-        let change = roster.and_then(|roster| roster.without(connection));
+        let change = roster.and_then(|it| it.without(connection, self.appender.channels.format));
         change
             .map(|change| self.append(key, change, None))
             .transpose()

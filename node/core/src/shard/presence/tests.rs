@@ -192,6 +192,7 @@ impl World {
     /// A standby becomes the owner.
     fn fail_over(&mut self, fence: u64) {
         let mut next = Shard::new(tenure(fence), Arc::new(Namespaces::default()));
+        next.write_in(self.shard.channels.format);
         for record in self.shard.checkpoint(self.now) {
             next.replay(self.now, record);
         }
@@ -545,11 +546,50 @@ fn a_roster_from_a_truncated_log_reports_no_removal_before_all_gateways_have_sta
 }
 
 #[test]
+fn after_a_restart_with_their_gateway_only_members_that_stay_away_are_reported() {
+    let (mut world, before, after) = (World::new(), gateway("a", 1), gateway("a", 2));
+    world.tell(endpoint_for(&[Kind::MemberRemoved]));
+    world.hear(&[&before]);
+    world.enter(&before, 1, "returns").unwrap();
+    world.enter(&before, 2, "leaves").unwrap();
+    world.fail_over(2);
+    world.tell(endpoint_for(&[Kind::MemberRemoved]));
+    world.hear(&[&after]);
+    world.webhooks.clear();
+    world.stated(&after, 2);
+    (0..16).for_each(|_| world.pass(1_000));
+    world.enter(&after, 3, "returns").unwrap();
+    assert_eq!(world.webhooks, []);
+    (0..6).for_each(|_| world.pass(1_000));
+    assert_eq!(world.webhooks, [ChannelEvent::Removed("leaves".into())]);
+}
+
+#[test]
+fn after_a_restart_a_reported_user_keeps_its_place_until_its_leave_is_reported() {
+    let (mut world, before, after) = (World::new(), gateway("a", 1), gateway("a", 2));
+    world.tell(endpoint_for(&[Kind::MemberRemoved]));
+    world.hear(&[&before]);
+    world.enter(&before, 1, "returns").unwrap();
+    world.enter(&before, 2, "leaves").unwrap();
+    world.fail_over(2);
+    world.tell(endpoint_for(&[Kind::MemberRemoved]));
+    world.hear(&[&after]);
+    world.stated(&after, 2);
+    let is_listed =
+        |world: &mut World, number, user| world.enter_if(&after, number, user, Some(2)).is_ok();
+    assert!(!is_listed(&mut world, 3, "new"));
+    assert!(is_listed(&mut world, 4, "returns"));
+    assert!(!is_listed(&mut world, 5, "new"));
+    (0..22).for_each(|_| world.pass(1_000));
+    assert!(is_listed(&mut world, 6, "new"));
+}
+
+#[test]
 fn expired_joins_and_leaves_cause_no_gap_at_a_later_owner() {
     use proto::message::{MissedPublications, Since};
 
     let (mut world, one) = (World::new(), gateway("a", 1));
-    world.key.channel = "chat".parse().unwrap();
+    world.shard.write_in(proto::format::Format::Two);
     world.enter(&one, 1, "ann").unwrap();
     let cursor = world.shard.describe(&world.key).unwrap().position;
     world.exit(&one, 1).unwrap();
@@ -616,6 +656,7 @@ fn operators_see_members_and_the_age_of_changes_from_format_two_on() {
         users: 2,
         ids: vec!["ann".into(), "bob".into()],
         connections: [(first.id, 2), (second.id, 1)].into(),
+        counted: 0,
     };
     assert_eq!(world.shard.describe_members(&key()), Some(expected));
     let made = Some((3_000, OwnerEvent::Joined("ann".into())));

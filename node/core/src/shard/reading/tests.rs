@@ -154,9 +154,9 @@ fn a_page_ends_at_its_bytes_and_at_its_work() {
     let first = page(&large, ReadFrom::Oldest, 9);
     assert_eq!((offsets(&first), first.next), (vec![1], Some(at(1))));
 
-    let sparse = channel(30_000, vec![Body::Blank; 20_001]);
+    let sparse = channel(30_000, vec![Body::Blank; 25_001]);
     let first = page(&sparse, ReadFrom::Oldest, 9);
-    assert_eq!((offsets(&first), first.next), (vec![], Some(at(20_000))));
+    assert_eq!((offsets(&first), first.next), (vec![], Some(at(25_000))));
 }
 
 #[test]
@@ -165,7 +165,7 @@ fn one_page_reaches_the_messages_behind_all_leaves_of_a_history() {
         connection: "1.2".parse().unwrap(),
         user: "42".into(),
         is_last: true,
-        info: None,
+        infos: None,
     });
     let most = usize::from(PAGE_MESSAGES_MAX);
     let bodies = [vec![message(1); most], vec![leave; UNCOUNTED_MAX as usize]];

@@ -389,6 +389,7 @@ fn nothing_leaves_before_the_standby_has_confirmed_it() {
         is_counted: false,
         bytes_max: None,
         is_signed: false,
+        counted: 0,
     }));
     assert_eq!(two.performed, []);
     two.carry();
@@ -775,7 +776,7 @@ proptest! {
                     key: key(channel),
                     count: 1,
                     since: Since::Now,
-                    version: 1, is_counted: false, bytes_max: None, is_signed: false })),
+                    version: 1, is_counted: false, bytes_max: None, is_signed: false, counted: 0, })),
                 Move::Pass(ms) => {
                     two.pass(ms);
                     two.tell(Input::Tick);

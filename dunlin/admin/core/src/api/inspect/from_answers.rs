@@ -12,8 +12,8 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use super::{
-    Channel, ChannelState, Event, Events, Follower, Gateway, Gateways, Node, Nodes, ProcessRef,
-    Shard, ShardDetails, Shards, StandbyDetails,
+    Channel, ChannelState, Event, Events, Follower, Gateway, Gateways, MemberCounts, Node, Nodes,
+    ProcessRef, Shard, ShardDetails, Shards, StandbyDetails,
 };
 
 impl From<NodeRef> for ProcessRef {
@@ -168,7 +168,12 @@ impl From<ChannelInfo> for Channel {
                 })
                 .collect(),
         });
+        let members = info.members.filter(|it| it.users > 0 || it.counted > 0);
         Self {
+            members: members.map(|it| MemberCounts {
+                listed: it.users,
+                counted: it.counted,
+            }),
             app: info.key.app.to_string(),
             channel: info.key.channel.to_string(),
             shard: info.shard.0,

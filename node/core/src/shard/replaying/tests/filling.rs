@@ -21,6 +21,7 @@ impl Two {
             is_counted: false,
             bytes_max: None,
             is_signed: false,
+            counted: 0,
         }));
         two.publish_large(150);
         two.recruit();

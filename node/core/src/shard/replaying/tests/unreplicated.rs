@@ -79,6 +79,7 @@ fn unreplicated_publications_wait_for_no_standby_and_are_lost_with_the_owner() {
         is_counted: false,
         bytes_max: None,
         is_signed: false,
+        counted: 0,
     });
     let mut effects = Vec::new();
     let from = gateway();

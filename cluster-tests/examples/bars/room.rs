@@ -1,0 +1,169 @@
+//! A live event in one room, during which servers fail.
+
+use std::process::Stdio;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use cluster_tests::bus_messages::Observer;
+use cluster_tests::cluster::Cluster;
+use cluster_tests::pace;
+use cluster_tests::usage::Usage;
+use serde_json::Value;
+
+use crate::loads::Load;
+use crate::servers::Servers;
+use crate::turns::Limit::{Most, Size, Times};
+use crate::turns::Row;
+use crate::variant::{Program, Shape, Variant};
+
+pub(crate) const CONFIG: &str = include_str!("room.toml");
+const ROOM: &str = "presence-event";
+/// The seconds before the first fault, after the arrival, and after each fault.
+const CALM_S: usize = 10;
+const AFTER_FAULT_S: usize = 30;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Fault {
+    DrainedGateway,
+    KilledGateway,
+    KilledOwner,
+}
+
+#[derive(Debug)]
+pub(crate) struct Event {
+    pub(crate) viewers: usize,
+    arrival_s: usize,
+    /// Further arguments of `dunlin bench room`.
+    rates: &'static str,
+    pub(crate) faults: &'static [Fault],
+}
+
+pub(crate) fn rows(clients: Option<usize>, arrival_s: usize) -> Vec<Row> {
+    use Fault::{DrainedGateway, KilledGateway, KilledOwner};
+    const ABSENCE: &str = "/longest_absence_s";
+    const CPU: &str = "/server_cpu_s";
+    const TWO: Variant = Variant::of(Shape::Two);
+    const EIGHT: Variant = Variant::of(Shape::Spread);
+    let row = |name, viewers, rates, faults, variants: &[Variant]| {
+        let event = Event {
+            viewers: clients.unwrap_or(viewers),
+            arrival_s,
+            rates,
+            faults,
+        };
+        let row = Row::new(name, Load::Room(event), variants).config(CONFIG);
+        let wrong = ["/gaps", "/skipped", "/refused", "/behind", "/miscounted"];
+        (wrong.into_iter())
+            .fold(row, |row, figure| row.bar(figure, variants[0], Size(0.0)))
+            .shows(&["/failed_commands", ABSENCE, CPU])
+    };
+    let (beside, other) = (
+        [TWO, TWO.by(Program::Centrifugo)],
+        TWO.by(Program::Centrifugo),
+    );
+    let all = &[DrainedGateway, KilledGateway, KilledOwner];
+    let large = "--visits 100 --message-every 5000 --typists 1";
+    vec![
+        row("faults", 10_000, "", all, &[Variant::of(Shape::Four)]),
+        row("beside", 10_000, "", &[KilledGateway], &beside)
+            .bar(ABSENCE, TWO, Times(1.0, other))
+            .bar(CPU, TWO, Times(0.5, other)),
+        row(
+            "large",
+            100_000,
+            large,
+            &[KilledGateway, KilledOwner],
+            &[EIGHT],
+        )
+        .bar("/owner_requests_per_s", EIGHT, Most(200.0)),
+    ]
+}
+
+impl Event {
+    pub(crate) async fn play(&self, servers: &mut Servers) -> Result<Value> {
+        let Self {
+            viewers,
+            arrival_s,
+            rates,
+            faults,
+        } = *self;
+        let (seconds, urls) = (
+            CALM_S + faults.len() * AFTER_FAULT_S,
+            servers.urls().join(","),
+        );
+        let mut bench = servers.tool(&format!(
+            "bench room --protocol centrifugo --centrifuge-secret token-secret --channel {ROOM} \
+             --viewers {viewers} --arrival {arrival_s} --seconds {seconds} --spread {urls} {rates}"
+        ));
+        let mut cpu_s = -servers.cpu_s()?;
+        let bench = bench
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()?;
+        let mut owner_requests_per_s = None;
+        pace(Duration::from_secs((arrival_s + CALM_S) as u64)).await;
+        for (turn, fault) in faults.iter().enumerate() {
+            cpu_s += cause(*fault, servers).await?;
+            let after = Duration::from_secs(AFTER_FAULT_S as u64);
+            match (&servers.cluster, faults.get(turn + 1)) {
+                (Some(cluster), Some(Fault::KilledOwner)) => {
+                    owner_requests_per_s = Some(requests_per_s(cluster, after).await?);
+                }
+                _ => pace(after).await,
+            }
+        }
+        cpu_s += servers.cpu_s()?;
+        let ended = bench.wait_with_output().await?;
+        ensure!(
+            ended.status.success(),
+            "{}",
+            String::from_utf8_lossy(&ended.stderr)
+        );
+        let mut report: Value = serde_json::from_slice(&ended.stdout).context("the report")?;
+        let counted = report["counted"].as_u64().context("a count")?;
+        report["miscounted"] = counted.abs_diff(viewers as u64).into();
+        report["server_cpu_s"] = cpu_s.into();
+        report["owner_requests_per_s"] = owner_requests_per_s.into();
+        Ok(report)
+    }
+}
+
+/// Returns the CPU time that the process had used when the fault began.
+async fn cause(fault: Fault, servers: &mut Servers) -> Result<f64> {
+    let cpu_s = |pid| anyhow::Ok(Usage::of(pid)?.cpu.as_secs_f64());
+    let Some(cluster) = &mut servers.cluster else {
+        ensure!(
+            fault == Fault::KilledGateway,
+            "Centrifugo can only be killed"
+        );
+        return cpu_s(servers.centrifugos.pop().context("no Centrifugo")?.pid);
+    };
+    if fault == Fault::KilledOwner {
+        let owner = owner(cluster).await?;
+        let used = cpu_s(cluster.node(&owner).pid())?;
+        return cluster.kill_node(&owner).await.map(|()| used);
+    }
+    let (_, mut gateway) = cluster.gateways.pop_last().context("no gateway")?;
+    let used = cpu_s(gateway.pid())?;
+    if fault == Fault::DrainedGateway {
+        gateway.signal(rustix::process::Signal::TERM)?;
+        gateway
+            .ended_within(Duration::from_secs(AFTER_FAULT_S as u64))
+            .await?;
+    } else {
+        gateway.kill().await?;
+    }
+    Ok(used)
+}
+
+async fn owner(cluster: &Cluster) -> Result<String> {
+    let shown = Cluster::inspect_channel(&cluster.node("n1").admin, ROOM).await?;
+    Ok(shown["owner"]["id"].as_str().context("an owner")?.into())
+}
+
+/// The requests of all kinds that the room's owner receives.
+async fn requests_per_s(cluster: &Cluster, time: Duration) -> Result<f64> {
+    let observer = Observer::start(cluster, &[&owner(cluster).await?]).await?;
+    pace(time).await;
+    Ok(observer.requests().await?.len() as f64 / time.as_secs_f64())
+}
