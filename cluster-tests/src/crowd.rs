@@ -60,7 +60,7 @@ pub async fn lose_a_node(cluster: &mut Cluster, channels: usize) -> Result<Costs
         publishers.push((channel, Publisher::connect(&from).await?));
     }
     let nodes = Vec::from_iter(cluster.nodes.keys().map(String::as_str));
-    let observer = Observer::start(&cluster, &nodes).await?;
+    let observer = Observer::start(cluster, &nodes).await?;
 
     let (victim, began) = (cluster.victim(1).await?, Instant::now());
     cluster.kill_node(&victim).await?;

@@ -3,8 +3,9 @@
 //! Equal questions [share](callers) the answer. For a list that is its encoded form, with one room for
 //! all callers. So the owner's work does not grow with the viewers of a channel.
 
+use std::collections::HashSet;
 use std::hash::Hash;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -24,7 +25,7 @@ use crate::work::{NoRoom, SharedLedger};
 
 /// The memory of a member in an answer, without its user.
 const MEMBER_BYTES: usize = 32;
-/// The time between two rounds of the questions of counted members.
+/// The time between two rounds of the questions in a room with counted members.
 const ROUND: Duration = Duration::from_millis(250);
 
 type Callers<Q, T> = callers::Callers<Q, Result<T, Unanswered>>;
@@ -37,6 +38,27 @@ pub(crate) struct Members {
     numbers: Arc<Callers<QueryKind, QueryAnswer>>,
     lists: Arc<Callers<List, Bytes>>,
     first_round: Instant,
+    crowded: Arc<Mutex<Crowded>>,
+}
+
+/// The channels in which a counted member has asked, in one round and in the round before.
+#[derive(Debug, Default)]
+struct Crowded {
+    round: u64,
+    channels: [HashSet<ChannelKey>; 2],
+}
+
+impl Crowded {
+    fn check(&mut self, key: &ChannelKey, round: u64, is_counted: bool) -> bool {
+        for _ in (self.round..round).take(self.channels.len()) {
+            self.channels = [HashSet::new(), std::mem::take(&mut self.channels[0])];
+        }
+        self.round = self.round.max(round);
+        if is_counted {
+            self.channels[0].insert(key.clone());
+        }
+        self.channels.iter().any(|all| all.contains(key))
+    }
 }
 
 /// What callers must agree on to share a list.
@@ -77,13 +99,20 @@ impl Members {
             numbers: Arc::default(),
             lists: Arc::default(),
             first_round: Instant::now(),
+            crowded: Arc::default(),
         }
     }
 
-    /// Returns for all callers at once. So they share their questions, even if they arrive one at a time.
-    pub(crate) async fn next_round(&self) {
-        let rounds = self.first_round.elapsed().div_duration_f64(ROUND);
-        sleep_until(self.first_round + ROUND.mul_f64(rounds.ceil())).await;
+    /// In a channel in which counted members ask, returns for all callers at once. So they share their
+    /// questions, even if they arrive one at a time.
+    pub(crate) async fn await_round(&self, key: &ChannelKey, is_counted: bool) {
+        let round = self.first_round.elapsed().div_duration_f64(ROUND).ceil();
+        let is_crowded = (self.crowded.lock())
+            .unwrap_or_else(PoisonError::into_inner)
+            .check(key, round as u64, is_counted);
+        if is_crowded {
+            sleep_until(self.first_round + ROUND.mul_f64(round)).await;
+        }
     }
 
     /// The numbers of a channel's users and subscribers.
@@ -212,5 +241,24 @@ fn page_of(answer: QueryAnswer) -> Result<MembersPage, ErrorCode> {
     match answer {
         QueryAnswer::Members(page) => Ok(page),
         _ => Err(ErrorCode::Unavailable),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn listed_members_wait_only_just_after_a_counted_one_has_asked() {
+        let key = |name: &str| ChannelKey {
+            app: "a".parse().unwrap(),
+            channel: name.parse().unwrap(),
+        };
+        let mut crowded = Crowded::default();
+        assert!(!crowded.check(&key("large"), 7, false));
+        assert!(crowded.check(&key("large"), 7, true));
+        assert!(!crowded.check(&key("small"), 7, false));
+        let later = [8, 9].map(|round| crowded.check(&key("large"), round, false));
+        assert_eq!(later, [true, false]);
     }
 }

@@ -75,7 +75,8 @@ pub(crate) fn rows(clients: Option<usize>, arrival_s: usize) -> Vec<Row> {
             &[KilledGateway, KilledOwner],
             &[EIGHT],
         )
-        .bar("/owner_requests_per_s", EIGHT, Most(200.0)),
+        .bar("/owner_requests_per_s", EIGHT, Size(200.0))
+        .shows(&["/node_requests_per_s"]),
     ]
 }
 
@@ -123,7 +124,10 @@ impl Event {
         let counted = report["counted"].as_u64().context("a count")?;
         report["miscounted"] = counted.abs_diff(viewers as u64).into();
         report["server_cpu_s"] = cpu_s.into();
-        report["owner_requests_per_s"] = owner_requests_per_s.into();
+        if let Some([of_room, all]) = owner_requests_per_s {
+            report["owner_requests_per_s"] = of_room.into();
+            report["node_requests_per_s"] = all.into();
+        }
         Ok(report)
     }
 }
@@ -161,9 +165,12 @@ async fn owner(cluster: &Cluster) -> Result<String> {
     Ok(shown["owner"]["id"].as_str().context("an owner")?.into())
 }
 
-/// The requests of all kinds that the room's owner receives.
-async fn requests_per_s(cluster: &Cluster, time: Duration) -> Result<f64> {
+/// The requests that the room's owner receives about the room, and about all channels. Most others
+/// are for the channels of users, of which each node has its share.
+async fn requests_per_s(cluster: &Cluster, time: Duration) -> Result<[f64; 2]> {
     let observer = Observer::start(cluster, &[&owner(cluster).await?]).await?;
     pace(time).await;
-    Ok(observer.requests().await?.len() as f64 / time.as_secs_f64())
+    let all = observer.requests().await?;
+    let of_room = all.iter().filter(|it| format!("{it:?}").contains(ROOM));
+    Ok([of_room.count(), all.len()].map(|count| count as f64 / time.as_secs_f64()))
 }

@@ -194,9 +194,13 @@ impl Shell {
     /// The bytes of the reply to a question for the owner of a channel.
     async fn read(&self, opaque: &Opaque, question: &Question) -> Result<Bytes, Refusal> {
         let (context, mut reply) = (&self.context, Reply::default());
-        if question.is_of_crowd {
-            context.members.next_round().await;
-        }
+        let key = match &question.ask {
+            Ask::History(authorization, ..) => authorization.key(),
+            Ask::Presence(authorization, _) => authorization.key(),
+            Ask::PresenceStats(authorization) => authorization.key(),
+            _ => unreachable!("it is no read"),
+        };
+        context.members.await_round(key, question.is_of_crowd).await;
         let mut room = AnswerRoom::new(&context.answers, &question.app.id, Party::Clients);
         match &question.ask {
             Ask::History(authorization, request, most) => {
