@@ -1,11 +1,7 @@
 //! The `dunlin` binary: the servers (`dev`, `server`, `mastodon`, `gateway`, `node`) and the tools.
 
-/// Returns memory to the system after a load peak, from a background thread. `Cargo.toml` compares
-/// the allocators.
 #[cfg(feature = "jemalloc")]
-#[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
-
+mod allocator;
 #[expect(
     clippy::disallowed_methods,
     reason = "shell: creates identities, starts the components"

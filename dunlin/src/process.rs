@@ -88,6 +88,15 @@ where
         signal(SignalKind::hangup()).map_err(|error| Exit::Software.with(error))?
     };
     runtime.spawn(log_hangups(hangups));
+    let process = ::gateway::Process {
+        limit: config.sized_for,
+        resident_bytes: telemetry::process::resident_bytes,
+        #[cfg(feature = "jemalloc")]
+        return_pages_at_once: crate::allocator::return_pages_at_once,
+        #[cfg(not(feature = "jemalloc"))]
+        return_pages_at_once: drop,
+    };
+    process.register();
     runtime.spawn(review(config.memory_limit, config.sized_for));
     let only_token = config.admin_token.as_ref().map(Tokens::of_operator);
     let tokens = token_file.as_ref().map(TokenFile::tokens);

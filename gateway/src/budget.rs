@@ -2,6 +2,8 @@
 //! share. Each adds its bytes to one sum. Beyond the budget only small inputs are read, and one task
 //! closes the largest connections. Closing needs no room, so this cannot deadlock.
 
+mod process;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -17,6 +19,7 @@ use crate::admission::SharedAdmission;
 use crate::core::memory::{Holder, Pressure, Shares};
 use crate::server::HttpConnections;
 use crate::worker::Access;
+pub use process::Process;
 
 /// A part changes the sum only by at least this much, so that threads seldom write it.
 const STEP_BYTES: usize = 16 * 1_024;
@@ -43,6 +46,8 @@ struct Shared {
     has_fallen: AtomicBool,
     exceeded: Notify,
     relieved: Notify,
+    /// For the task that watches the process.
+    closing: Notify,
 }
 
 /// A connection that could be closed.
@@ -70,6 +75,7 @@ impl Budget {
             has_fallen: AtomicBool::new(false),
             exceeded: Notify::new(),
             relieved: Notify::new(),
+            closing: Notify::new(),
         }))
     }
 
@@ -151,6 +157,7 @@ impl Budget {
                 self.0.relieved.notify_waiters();
                 self.0.exceeded.notified().await;
             }
+            self.0.closing.notify_one();
             let lasted = exceeded_since.get_or_insert_with(Instant::now).elapsed();
             self.0.has_fallen.store(false, Ordering::SeqCst);
             self.close_largest(&workers, &servers, &admission, lasted)

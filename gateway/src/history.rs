@@ -20,7 +20,7 @@ use crate::core::access::{Authorization, Manage, ReadHistory, Subscribe};
 use crate::core::history::Rewound;
 use crate::core::uplink::Order;
 use crate::core::work::Party;
-use crate::work::SharedLedger;
+use crate::work::{Reservation, SharedLedger};
 use crate::{answers, mesh};
 
 /// The pause before a worker learns of a failure, because it asks again at once.
@@ -38,7 +38,8 @@ pub(crate) struct Histories {
     answers: SharedLedger,
 }
 
-type Callers<T> = callers::Callers<Read, Result<Arc<T>, ErrorCode>>;
+/// The room of a page is free when the last caller has taken it. A busy worker can take long for that.
+type Callers<T> = callers::Callers<Read, (Result<Arc<T>, ErrorCode>, Arc<Reservation>)>;
 
 impl Histories {
     pub(crate) fn new(
@@ -169,18 +170,19 @@ impl Histories {
                         }
                         _ => Err(ErrorCode::Unavailable),
                     });
+                    let answer = (result, Arc::new(room));
                     for caller in waiting {
-                        let _ = caller.send(result.clone());
+                        let _ = caller.send(answer.clone());
                     }
+                    drop(answer);
                     if is_rewind {
-                        // The callers take the page before its room is free.
-                        tokio::task::yield_now().await;
-                        drop(room);
                         sleep(callers::PAUSE).await;
                     }
                 }
             });
         }
-        answer.await.unwrap_or(Err(ErrorCode::Unavailable))
+        answer
+            .await
+            .map_or(Err(ErrorCode::Unavailable), |(page, _)| page)
     }
 }

@@ -110,6 +110,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 pub use admission::SharedAdmission;
+pub use budget::Process;
 pub use config::{Config, Http2, Limits, Mode, OutboxLimits};
 pub use error::Error;
 pub use gateway_core as core;

@@ -286,6 +286,7 @@ async fn serve(
             .clone()
             .enforce(of_workers, servers, mesh.admission()),
     );
+    background.spawn(budget.clone().watch_process());
     let routes = Arc::new(server::Routes::new(frontends.clone(), context));
     let mailboxes: Vec<_> = workers.iter().map(worker::Handle::mailbox).collect();
     for frontend in frontends.iter() {

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use crate::loads::Load;
 use crate::servers::Servers;
-use crate::turns::Limit::{Most, Size, Times};
+use crate::turns::Limit::{Size, Times};
 use crate::turns::Row;
 use crate::variant::{Program, Shape, Variant};
 

@@ -17,8 +17,8 @@ mod relief;
 const KIB: usize = 1_024;
 const MIB: usize = 1_024 * KIB;
 
-/// What a crowd takes beyond the budget at any size of the gateway: the allocator keeps the pages that
-/// were freed within the last second, and closing lags behind the steps that are under way.
+/// What a crowd takes beyond the budget at any size of the gateway: the allocator keeps pages that are
+/// partly free, and closing lags behind the steps that are under way.
 const SLACK_BYTES: usize = 24 * MIB;
 
 /// Memory of an idle client, with its socket in the kernel.

@@ -224,7 +224,17 @@ async fn each_burst_stays_within_the_limit_and_others_are_served() -> Result<()>
         true => &[(4_000, false), (2_000, true)],
         false => &[(1_000, false)],
     };
-    for script in Script::ALL {
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "a developer selects scripts by parts of their names"
+    )]
+    let wanted = std::env::var("BURSTS").unwrap_or_default();
+    let is_wanted = |it: &Script| {
+        wanted
+            .split(' ')
+            .any(|part| format!("{it:?}").contains(part))
+    };
+    for script in Script::ALL.into_iter().filter(is_wanted) {
         for &(clients, tls) in crowds {
             println!("{clients} clients of {script:?}, TLS: {tls}");
             if let Err(error) = site.survives(&vec![script; clients], 128, tls).await {

@@ -83,6 +83,13 @@ impl Pressure {
         excess + more <= self.excess_max && self.bytes.saturating_add(more) <= self.bytes_max
     }
 
+    /// The bytes that count for a process which is near its limit: what it has beyond four fifths of
+    /// that. The figure falls slowly from `before`, because the memory swings. Clients keep half of the budget.
+    pub fn overhead(self, before: usize, resident: usize, limit: usize) -> usize {
+        let beyond = resident.saturating_sub(limit / 5 * 4);
+        beyond.max(before / 16 * 15).min(self.bytes_max / 2)
+    }
+
     /// Chooses among some of this many connections, when the budget has been exceeded for so long.
     ///
     /// One with less than half of the average stays at first. If only such are left, the sum consists of
@@ -122,6 +129,18 @@ pub fn choose_largest<K>(mut all: Vec<Holder<K>>, mut excess: usize) -> Vec<Hold
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_process_near_its_limit_takes_up_to_half_of_the_budget() {
+        let pressure = Pressure {
+            bytes: 0,
+            bytes_max: 400,
+            excess_max: 0,
+        };
+        let cases = [(0, 800), (0, 850), (160, 800), (0, 2_000)];
+        let counted = cases.map(|(before, resident)| pressure.overhead(before, resident, 1_000));
+        assert_eq!(counted, [0, 50, 150, 200]);
+    }
 
     /// The sizes of the connections that are closed, beside `unowned` bytes in a budget of 800.
     fn closed(sizes: &[usize], unowned: usize, lasted: Duration) -> Vec<usize> {
