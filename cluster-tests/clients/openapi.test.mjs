@@ -309,7 +309,7 @@ test("[P92] event streams begin with the cached event, and with gaps", async () 
   const lost = `-,${"1".padStart(16, "0")}-1`;
   for (const [query, headers] of [[{ last_event_id: lost }, {}], [{}, { "Last-Event-ID": lost }]]) {
     const result = await ask("openEventStream", {
-      query: { channel: [channel, "openapi"], envelope: "true", ...query },
+      query: { channel: [channel, "openapi"], envelope: "true", subscription_count: "false", ...query },
       headers,
       read: (response) => beginning(response, "event: gap", "news"),
     });

@@ -12,7 +12,7 @@
 // Call it before the first subscribe. A channel's `dunlin:gap` handlers get
 // { channel, reason, earliest, latest } where something is missing. Its
 // `dunlin:truncated` handlers are called before a rewind that lacks its beginning.
-// After a token was revoked, it connects again until the backend's token is valid.
+// A subscription or sign-in that fails is repeated with pauses, unless the refusal is final.
 //
 // It uses internals of pusher-js, because pusher-js removes fields that it does
 // not know from frames, and `position` is one of them. Tested with 8.6.
@@ -20,6 +20,7 @@
 /** @typedef {{ epoch: string, offset: number }} Position */
 /** @typedef {string | { rewind: number | string }} Start A position, or a number or an age such as "90s". */
 /** @typedef {import("pusher-js").Channel} Channel */
+/** @typedef {{ status?: number, error?: string }} Failure */
 
 /**
  * Makes a Pusher client resume its subscriptions. Returns it, with the method `subscribeFrom`.
@@ -62,23 +63,7 @@ export function resume(pusher) {
     return pusher.subscribe(name);
   }
 
-  /** @type {ReturnType<typeof setTimeout> | undefined} */
-  let retry;
-  let attempt = 0, revokedAt = 0;
-  const disconnect = pusher.disconnect.bind(pusher);
-  pusher.disconnect = () => {
-    clearTimeout(retry);
-    disconnect();
-  };
-
-  /** New tokens are refused for some seconds too, and pusher-js does not repeat a subscription. */
-  function reconnectLater() {
-    if (pusher.connection.state === "disconnected") return;
-    if (Date.now() - revokedAt > 30_000) attempt = 0;
-    revokedAt = Date.now();
-    pusher.disconnect();
-    retry = setTimeout(() => pusher.connect(), Math.min(1_000 * 2 ** attempt++, 5_000) * (0.75 + Math.random() / 4));
-  }
+  repeatFailures(pusher);
 
   /**
    * Runs after pusher-js has called the handlers of the application.
@@ -101,8 +86,6 @@ export function resume(pusher) {
       const gap = inner();
       move(gap.channel, parsePosition(gap.latest));
       pusher.channel(gap.channel)?.emit("dunlin:gap", gap);
-    } else if (frame.event === "dunlin:token_revoked") {
-      reconnectLater();
     }
   }
 
@@ -122,6 +105,100 @@ export function resume(pusher) {
   pusher.connection.bind("connected", listen);
   if (pusher.connection.state === "connected") listen();
   return Object.assign(pusher, { subscribeFrom });
+}
+
+/**
+ * pusher-js asks once for each connection. So a backend that is away at a reconnect would leave the page deaf.
+ *
+ * @param {import("pusher-js").default} pusher
+ */
+function repeatFailures(pusher) {
+  /** @type {Set<Channel | "sign-in">} */
+  const failed = new Set();
+  /** @type {ReturnType<typeof setTimeout> | undefined} */
+  let timer;
+  let attempt = 0, failedAt = 0;
+
+  /** @param {Channel | "sign-in"} what @param {Failure} failure */
+  function repeatLater(what, failure) {
+    if (isFinal(failure) || pusher.connection.state !== "connected") return;
+    if (Date.now() - failedAt > 30_000) attempt = 0;
+    failedAt = Date.now();
+    failed.add(what);
+    // At random, so that clients do not all return at once.
+    timer ??= setTimeout(repeat, Math.min(1_000 * 2 ** attempt++, 5_000) * (0.75 + Math.random() / 4));
+  }
+
+  function repeat() {
+    const all = forget();
+    // A presence channel may need the user.
+    if (all.includes("sign-in")) {
+      pusher.user.signin_requested = false;
+      pusher.signin();
+    }
+    for (const channel of all) {
+      if (channel !== "sign-in" && pusher.channel(channel.name) === channel && !channel.subscriptionPending) channel.subscribe();
+    }
+  }
+
+  function forget() {
+    const all = [...failed];
+    clearTimeout(timer);
+    timer = undefined;
+    failed.clear();
+    return all;
+  }
+
+  // A new connection repeats everything by itself.
+  pusher.connection.bind("state_change", () => pusher.connection.state === "connected" || forget());
+  pusher.connection.bind("error", (/** @type {{ data?: { message?: string } }} */ { data }) => {
+    if (data?.message?.startsWith("signing in:")) repeatLater("sign-in", { status: 401, error: data.message });
+  });
+
+  const authenticate = pusher.config.userAuthenticator;
+  pusher.config.userAuthenticator = (request, done) =>
+    authenticate(request, (error, data) => {
+      if (error) repeatLater("sign-in", /** @type {Failure} */ (error));
+      done(error, data);
+    });
+
+  /** @type {number | undefined} That of the handler's error, which pusher-js leaves out of its event. */
+  let status;
+  const authorize = pusher.config.channelAuthorizer;
+  pusher.config.channelAuthorizer = (request, done) =>
+    authorize(request, (error, data) => {
+      status = /** @type {Failure | null} */ (error)?.status;
+      done(error, data);
+      status = undefined;
+    });
+
+  // Not by `bind`, which the application can undo with `unbind`.
+  const add = pusher.channels.add.bind(pusher.channels);
+  pusher.channels.add = (name, owner) => {
+    if (pusher.channel(name)) return add(name, owner);
+    const channel = add(name, owner);
+    const emit = channel.emit.bind(channel);
+    channel.emit = (event, data, metadata) => {
+      if (event === "pusher:subscription_error") {
+        channel.subscriptionPending = false;
+        if (channel.subscriptionCancelled) pusher.unsubscribe(name);
+        else repeatLater(channel, { status, ...data });
+      }
+      return emit(event, data, metadata);
+    };
+    return channel;
+  };
+}
+
+/**
+ * A refusal is final if the server or the backend has given it a status from 400 to 499. A token that is too
+ * old is not, because the next one can be valid. Your own handler can set `status` on its error.
+ *
+ * @param {Failure} failure
+ */
+function isFinal({ status = 0, error = "" } = {}) {
+  const isTemporary = [408, 429].includes(status) || /has expired|is revoked|not valid yet|try again/.test(error);
+  return status >= 400 && status < 500 && !isTemporary;
 }
 
 /**

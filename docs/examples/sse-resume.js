@@ -54,12 +54,16 @@ export function resume(url, { token: newToken } = {}) {
   async function read() {
     request = new AbortController();
     expectData();
-    const target = new URL(typeof url === "function" ? await url() : url, globalThis.location?.href);
+    // The backend may never answer.
+    const { signal } = request;
+    /** @type {Promise<never>} */
+    const aborted = new Promise((_, reject) => signal.addEventListener("abort", reject));
+    const target = new URL(await Promise.race([typeof url === "function" ? url() : url, aborted]), globalThis.location?.href);
     if (lastEventId) target.searchParams.set("last_event_id", lastEventId);
     const isReused = Boolean(token);
-    if (newToken) token ||= await newToken();
+    if (newToken) token ||= await Promise.race([newToken(), aborted]);
     const headers = token ? { authorization: `Bearer ${token}` } : undefined;
-    const response = await fetch(target, { headers, signal: request.signal, cache: "no-store" });
+    const response = await fetch(target, { headers, signal, cache: "no-store" });
     if (response.status === 401 && isReused) {
       token = "";
       request.abort();
@@ -69,8 +73,9 @@ export function resume(url, { token: newToken } = {}) {
     const isUnknownApp = response.status === 404 && response.headers.get("content-type")?.startsWith("application/json");
     if (isUnknownApp || [400, 401, 403, 409].includes(response.status)) {
       const answer = await response.text();
-      // For some seconds after a revocation, new tokens are refused too.
-      if (newToken && answer.includes('"revoked_token"')) return void (token = "");
+      // A provider may return its stored token, and after a revocation new ones are refused for some seconds.
+      const hasNext = newToken || typeof url === "function";
+      if (hasNext && /"(revoked|expired)_token"|not valid yet/.test(answer)) return void (token = "");
       emit("refused", answer);
       return stream.close();
     }

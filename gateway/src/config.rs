@@ -57,7 +57,7 @@ pub struct Config {
     /// How the gateway shares its load with others. `None`: it is the only one.
     pub rebalance: Option<rebalance::Settings>,
     /// The address of the dashboard, for the page at `/`. `None`: neither this page nor
-    /// `POST /dev/publish` is served.
+    /// `POST /dev/publish` is served, and refusals are not logged.
     pub playground: Option<SocketAddr>,
     /// The proxies for requests to identity providers and backends.
     pub proxies: Proxies,

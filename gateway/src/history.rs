@@ -18,7 +18,6 @@ use tokio::time::sleep;
 use crate::callers::{self, all_left};
 use crate::core::access::{Authorization, Manage, ReadHistory, Subscribe};
 use crate::core::history::Rewound;
-use crate::core::uplink::Order;
 use crate::core::work::Party;
 use crate::work::{Reservation, SharedLedger};
 use crate::{answers, mesh};
@@ -124,10 +123,7 @@ impl Histories {
         &self,
         authorization: Authorization<Manage>,
     ) -> Result<Position, ErrorCode> {
-        let order = Order {
-            accepted_at: UnixTime::now(),
-            ..Order::command(authorization.key().clone(), CommandKind::ClearHistory)
-        };
+        let order = authorization.order(CommandKind::ClearHistory, UnixTime::now());
         Ok(self.mesh.publish(order).await?.position)
     }
 

@@ -193,7 +193,9 @@ impl Inspector {
     /// # Errors
     /// The owner of the channel has not confirmed it.
     pub async fn disconnect(&self, user: ChannelKey) -> Result<(), ErrorCode> {
-        self.mesh.disconnect(user).await
+        self.mesh
+            .disconnect(core::access::Authorization::of_operator(user))
+            .await
     }
 
     /// Changes the standing of the user that has this channel, at all gateways.
@@ -205,6 +207,7 @@ impl Inspector {
         user: ChannelKey,
         change: Revocation,
     ) -> Result<Standing, ErrorCode> {
+        let user = core::access::Authorization::of_operator(user);
         self.mesh.revoke(user, change).await
     }
 

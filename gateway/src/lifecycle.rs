@@ -238,9 +238,10 @@ async fn serve(
             ended.await.map_err(|_| Error::WorkerPanicked)
         });
     }
-    metrics
-        .recorder
-        .start(workers.iter().map(worker::Handle::access).collect());
+    metrics.recorder.start(
+        workers.iter().map(worker::Handle::access).collect(),
+        config.playground.is_some(),
+    );
     let (to_mesh, to_workers) = (mesh.handle(), workers.clone());
     let mut delay = std::pin::pin!(async {
         let _ = begun.wait_for(|stop| *stop).await;

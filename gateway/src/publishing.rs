@@ -50,7 +50,7 @@ pub(crate) async fn publish(
     count: &Arc<PublishCount>,
 ) -> Result<Receipt, Problem> {
     debug_assert!(
-        orders.iter().all(|order| order.key.app == app.id),
+        orders.iter().all(|order| order.key().app == app.id),
         "the orders belong to the app whose rate they use"
     );
     check_rate(context, app, party, orders.len())?;
@@ -82,7 +82,7 @@ pub(crate) async fn publish_unlimited(
     orders.iter_mut().for_each(|order| order.accepted_at = now);
     let channels: Vec<_> = orders
         .iter()
-        .map(|order| order.key.channel.clone())
+        .map(|order| order.key().channel.clone())
         .collect();
     let (results, no_room) = match context.mesh.publish_all(party, orders, Some(count)).await {
         Ok(results) => (results, None),

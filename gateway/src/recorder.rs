@@ -2,7 +2,10 @@
 //! connections of its workers. The record is locked once for a refusal or a close, and never for a
 //! delivery.
 
+mod logging;
+
 use std::cmp::Reverse;
+use std::sync::atomic::Ordering;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 use axum::http::request::Parts;
@@ -32,6 +35,7 @@ pub struct Recorder {
     record: Mutex<Record>,
     publishes: Mutex<RecentPublishes>,
     pub(crate) traces: SharedTraces,
+    log: logging::RefusalLog,
     /// With the time of their start.
     workers: OnceLock<(UnixTime, Vec<Access>)>,
 }
@@ -123,13 +127,16 @@ impl Recorder {
         Some(batch)
     }
 
-    pub(crate) fn start(&self, workers: Vec<Access>) {
+    pub(crate) fn start(&self, workers: Vec<Access>, logs_refusals: bool) {
+        self.log.has_all.store(logs_refusals, Ordering::Relaxed);
         self.workers.get_or_init(|| (UnixTime::now(), workers));
     }
 
     /// Takes an event that has just happened. It is not [dated](Event::date) yet.
     pub(crate) fn observe(&self, mut event: Box<Event>) {
-        event.date((Timestamp::now(), UnixTime::now()));
+        let now = Timestamp::now();
+        event.date((now, UnixTime::now()));
+        self.log.offer(&event, now);
         self.traces.offer(&mut event);
         if Record::keeps(event.kind) {
             self.record().insert(event);
@@ -139,15 +146,15 @@ impl Recorder {
     /// Records the channel of a publish, and returns its event, without the result. `None`: nothing is
     /// traced, or the order is no message for clients.
     pub(crate) fn observe_publish(&self, order: &Order) -> Option<Event> {
-        let content = match &order.action {
+        let content = match order.action() {
             Action::Publish(content) if &*content.event != ORDER => content,
             _ => return None,
         };
-        self.publishes().insert(&order.key, order.accepted_at);
+        self.publishes().insert(order.key(), order.accepted_at);
         if !self.traces.is_active() {
             return None;
         }
-        let addressee = order.key.channel.user().map(Into::into);
+        let addressee = order.key().channel.user().map(Into::into);
         Some(Event {
             connection: content
                 .publisher()
@@ -156,7 +163,7 @@ impl Recorder {
                 .into_iter()
                 .chain(content.user().cloned())
                 .collect(),
-            ..Event::in_channel(Kind::Publication, &order.key).with_content(content)
+            ..Event::in_channel(Kind::Publication, order.key()).with_content(content)
         })
     }
 

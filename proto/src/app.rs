@@ -207,6 +207,7 @@ impl App {
     /// What its operator has probably not meant.
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = issuer::collisions(&self.issuers);
+        warnings.extend(self.warning_of_key());
         if self.bare_paths && self.centrifuge.is_none() {
             warnings
                 .push("bare_paths has no effect, because the app has centrifuge = false".into());
@@ -218,6 +219,14 @@ impl App {
                 .extend((own.api == centrifuge::Api::Open).then(|| centrifuge::API_IS_OPEN.into()));
         }
         warnings
+    }
+
+    /// Why Pusher's SDKs for backends cannot use its key.
+    pub fn warning_of_key(&self) -> Option<String> {
+        let odd = self.key.chars().find(|c| "+&".contains(*c))?;
+        Some(format!(
+            "its key has {odd:?}, which some of Pusher's SDKs do not escape, so that their requests get 401; use letters, digits and - . _ ~"
+        ))
     }
 
     /// An app with default limits.
@@ -250,6 +259,12 @@ impl App {
     /// Its `[apps.centrifuge]`, whose rules then decide in all protocols.
     pub fn centrifugo(&self) -> Option<&centrifuge::Settings> {
         self.centrifuge.as_deref().filter(|own| !own.is_plain())
+    }
+
+    /// Whether its Centrifuge clients have the limits and the kinds of channels of the other protocols. The
+    /// default app of `dunlin dev` has a table only to allow more.
+    pub fn is_ordinary(&self) -> bool {
+        self.centrifugo().is_none() || self.leniency.is_some()
     }
 
     /// Notes a request that production would refuse, if this is an app of `dunlin dev`.

@@ -21,6 +21,9 @@ pub mod record;
 mod tests;
 pub mod traces;
 
+/// The reason in the event about a request that is accepted, but does not do what it seems to.
+pub const NO_EFFECT: &str = "no_effect";
+
 /// Most bytes of a message or a refused channel name in an event.
 const TEXT_BYTES_MAX: usize = 400;
 /// Most bytes of a payload in an event.

@@ -8,7 +8,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { checkDescription, description, faults } from "../openapi.mjs";
 import { now, run, test } from "../tokens/support.mjs";
 import { Place, SHOP, api, argument, connect, patiently, table, token } from "./servers.mjs";
-import { CentrifugeWire, Wire, http, jwt } from "./wire.mjs";
+import { CentrifugeWire, PusherWire, Wire, http, jwt } from "./wire.mjs";
 
 const DEV = { id: "app-id", key: "app-key", secret: "app-secret" };
 const OTHER = { id: "other", key: "other-key", secret: "the secret of the other" };
@@ -208,4 +208,37 @@ test("`dunlin token check` knows the token of all protocols, and those that only
   assert.equal(JSON.parse(own.stdout).accepted_by.length, 3, own.stdout);
   const ofDev = await run(["token", "check"], jwt("token-secret", { sub: "42" }));
   assert.deepEqual([ofDev.code, /only `dunlin dev` accepts/.test(ofDev.stderr)], [0, true], ofDev.stderr);
+});
+
+test("`dunlin dev` logs why it refuses a token, in each protocol, and a server does not", async (t) => {
+  for (const [role, app, flags] of [["dev", DEV, []], ["server", SHOP, ["--app", argument(SHOP)]]]) {
+    const own = await new Place(t).single(role, { flags });
+    const [expired, forged, narrow] = [token({ ...ALL, exp: 1 }, app), token(ALL, { ...app, secret: "another" }), token({ sub: "42" }, app)];
+    (await CentrifugeWire.open(app, "websocket", { token: expired }, own.at)).close();
+    assert.equal((await http(`/app/${app.key}/sse?channel=private-a&token=${forged}`, { at: own.at })).status, 401);
+    const page = await PusherWire.open(app, own.at);
+    t.after(() => page.close());
+    assert.ok(!(await page.ask("pusher:subscribe", { channel: "private-a", auth: narrow })));
+    // It is logged by every role, and after the refusals.
+    assert.ok(await (await connect(t, own, ALL, { app })).ask({ subscribe: { channel: "private-orders.*" } }));
+    await patiently(() => own.log, () => own.log.includes("no wildcard"));
+    const reasons = [/has expired/, /signature is wrong/, /claim subscribe/];
+    assert.deepEqual(reasons.map((reason) => reason.test(own.log)), reasons.map(() => role === "dev"), own.log);
+    assert.ok([expired, forged, narrow].every((shown) => !own.log.includes(shown.split(".")[2])));
+  }
+});
+
+test("a claim and a key that cannot work are named", async (t) => {
+  const app = { ...SHOP, key: "a+b" };
+  const own = await server(t, table(app, "client_events = true"));
+  const client = await connect(t, own, { ...ALL, client_events: Array(65).fill("*") }, { app });
+  assert.ok(!(await client.ask({ subscribe: { channel: "private-a" } }, { publish: { channel: "private-a", data: 1 } })));
+  assert.match(client.text, /at most 64 patterns/);
+  const { status, text } = await http("/apps/shop/channels?auth_key=a+b&auth_version=1.0", { at: own.at });
+  assert.deepEqual([status, /not escaped/.test(text), /its key has '\+'/.test(own.log)], [401, true, true], text + own.log);
+});
+
+test("bare_paths of the app lets its table move a path", async (t) => {
+  const own = await server(t, table(SHOP, `bare_paths = true\n${MIGRATED}paths = { api = "/internal" }`));
+  assert.equal((await post(own, "/internal/publish", "api-key")).status, 200);
 });

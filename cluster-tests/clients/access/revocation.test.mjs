@@ -124,6 +124,19 @@ test("a block ends a member if members are users, and keeps it out", async (t) =
   assert.deepEqual([member.isServed, await ends(member), late.isServed, await ends(late)], [true, 4009, false, 4009]);
 });
 
+test("an operator's block ends a member like a disconnect, and says if it can return", async (t) => {
+  for (const areUsers of [false, true]) {
+    const own = await server(t, table(SHOP, `revocable_for_s = 600\nmembers_are_users = ${areUsers}`));
+    const wire = await PusherWire.open(SHOP, own.at);
+    for (const user_id of [...Array(20).keys(), "ann"]) {
+      const [channel, channel_data] = [`presence-${user_id}`, JSON.stringify({ user_id })];
+      assert.ok(await wire.ask("pusher:subscribe", { channel, channel_data, auth: `${SHOP.key}:${hmac(SHOP.secret, [wire.id, channel, channel_data].join(":"))}` }));
+    }
+    const { code, stdout, stderr } = await own.command("revoke", "ann", "--app", SHOP.id, "--block", "1h");
+    assert.deepEqual([code, await ends(wire), stdout.includes("members_are_users")], [0, 4009, !areUsers], stdout + stderr);
+  }
+});
+
 test("users that keep coming back against a ban or a limit are no outage", async (t) => {
   const own = await server(t, table(SHOP, "revocable_for_s = 600\nconnections_per_user_max = 1"));
   const tokens = ["revoked", "blocked", "limited"].map((user) => tokenOf(user));

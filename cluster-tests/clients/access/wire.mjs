@@ -34,12 +34,13 @@ export function signed({ key, secret }, path, body, headers) {
   return http(`${path}?${query}&auth_signature=${hmac(secret, [body === undefined ? "GET" : "POST", path, query].join("\n"))}`, { body, headers });
 }
 
-/** `items` are the decoded messages, and `text` has all bytes. */
+/** `items` are the decoded messages, and `text` has all bytes. A slow client pauses its `source`. */
 export class Wire extends Inbox {
   text = "";
   isClosed = false;
   #rest = "";
 
+  /** `at`: the address of a gateway. It may have `headers` for a WebSocket. */
   constructor(at = near) {
     super();
     this.at = at;
@@ -69,7 +70,7 @@ export class Wire extends Inbox {
   }
 
   websocket(path, protocols) {
-    const socket = (this.socket = new WebSocket(`ws://${this.at.host}${path}`, protocols, { perMessageDeflate: false }));
+    const socket = (this.source = this.socket = new WebSocket(`ws://${this.at.host}${path}`, protocols, { perMessageDeflate: false, headers: this.at.headers }));
     socket.on("message", (data, isBinary) => this.take(data, isBinary ? (bytes) => protobuf.decodeReplies(bytes) : (bytes) => this.lines(`${bytes}\n`)));
     socket.on("close", (code) => this.ended(code)).on("error", () => {});
     // A full gateway refuses the upgrade, and the body says why.
@@ -86,6 +87,7 @@ export class Wire extends Inbox {
   stream(path, { body, headers, decode = (bytes) => this.lines(bytes) } = {}) {
     const sent = request(this.at.origin + path, { method: body === undefined ? "GET" : "POST", headers, agent: false }, (response) => {
       response.on("data", (data) => this.take(data, response.statusCode === 200 ? decode : (bytes) => this.lines(bytes))).on("close", () => this.ended()).on("error", () => {});
+      this.source = response;
       this.push({ status: response.statusCode });
     });
     sent.on("error", () => this.ended()).end(body);

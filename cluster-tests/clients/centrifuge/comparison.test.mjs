@@ -20,7 +20,7 @@ const { DUNLIN, CENTRIFUGO, SEEDS = 5000, FROM = 1 } = process.env;
 /** Sequences that run at once, and how long pushes and counts may follow their step. */
 const [TOGETHER, PATIENCE_MS] = [24, 3000];
 const read = (path) => readFileSync(new URL(`../../../${path}`, import.meta.url), "utf8");
-const listed = new Map(read("dunlin/config/core/src/import/centrifugo/differences.txt").trim().split("\n").map((line) => line.match(/^(\S+) \S+ (.*)/).slice(1)));
+const listed = new Map(read("dunlin/config/core/src/import/differences/centrifugo.txt").trim().split("\n").map((line) => line.match(/^(\S+) \S+ (.*)/).slice(1)));
 
 function settings(port, backend) {
   const proxy = (name) => ({ endpoint: `${backend}/${name}`, timeout: "10s", http_headers: ["X-Side"], include_connection_meta: true });

@@ -75,7 +75,7 @@ test("a subscription that ends and begins again gets nothing twice", async (t) =
   assert.deepEqual(client.items.flatMap(({ push }) => push?.pub?.data ?? []), range(1, ROUNDS));
 });
 
-test("a client whose own request meets the order has one subscription and is one member", async (t) => {
+test("a client whose own request meets the order misses nothing, and is one member", async (t) => {
   const user = unique("u");
   const client = await new Bare(t).connect({ sub: user });
   for (const id of range(2, 100)) {
@@ -87,8 +87,8 @@ test("a client whose own request meets the order has one subscription and is one
     await api("publish", { channel, data: 2 });
     await client.first("the last", ({ push }) => push?.channel === channel && push.pub?.data === 2);
     const received = client.items.flatMap(({ push }) => (push?.channel === channel && push.pub?.data) || []);
-    // A subscription of its own that was complete before the order may have begun after the first.
-    assert.deepEqual([error?.code ?? 105, received], [105, error || received.length > 1 ? [1, 2] : [2]]);
+    // After the order, the request gets the error for a subscription that exists.
+    assert.deepEqual([error?.code ?? 105, received], [105, [1, 2]]);
     assert.equal((await api("presence_stats", { channel })).num_clients, 1);
     await api("unsubscribe", { user, channel });
   }

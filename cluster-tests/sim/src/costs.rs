@@ -139,12 +139,11 @@ impl Fleet {
     /// Publishes so many bytes at the last gateway.
     pub fn publish(&mut self, channel: &str, bytes: usize) {
         self.ids += 1;
-        let order = Order {
-            key: key(channel),
-            action: Action::Publish(Content::new("e", "x".repeat(bytes))),
-            accepted_at: UnixTime(self.now.0),
-            idempotency: None,
-        };
+        let order = Order::unchecked(
+            key(channel),
+            Action::Publish(Content::new("e", "x".repeat(bytes))),
+            UnixTime(self.now.0),
+        );
         self.at_gateway(
             self.edges.len() - 1,
             edge::Input::Publish {

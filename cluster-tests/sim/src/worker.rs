@@ -217,6 +217,7 @@ impl Worker {
                     envelope: subscriptions.len() > 1,
                     rewind: *rewind,
                     user: None,
+                    counts: false,
                     valid_for: bearer
                         .map(|bearer| Tokens::new(connection, bearer).of_stream(now, trace)),
                 };
@@ -474,12 +475,11 @@ impl Worker {
             }
             // Visitors do not read the reply, so it does not wait for the owner.
             Some((question, questions::Ask::Publish(authorization, content, _))) => {
-                self.orders.push(uplink::Order {
-                    key: authorization.key().clone(),
-                    action: uplink::Action::Publish(content.clone()),
-                    accepted_at: UnixTime(0),
-                    idempotency: None,
-                });
+                self.orders.push(uplink::Order::unchecked(
+                    authorization.key().clone(),
+                    uplink::Action::Publish(content.clone()),
+                    UnixTime(0),
+                ));
                 let answer = Opaque::new(questions::Answer {
                     now: UnixTime(0),
                     result: Ok(questions::Found::Reply(question.encode(Default::default()))),

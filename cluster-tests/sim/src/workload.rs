@@ -83,18 +83,15 @@ pub fn publish(
     content: Content,
     accepted_at: UnixTime,
 ) -> uplink::Order {
-    uplink::Order {
-        key: key.clone(),
-        action: Action::Publish(content),
-        accepted_at,
-        idempotency: is_keyed(order).then(|| {
+    uplink::Order::unchecked(key.clone(), Action::Publish(content), accepted_at).with_idempotency(
+        is_keyed(order).then(|| {
             let digest = Digest(u128::from(order));
             Idempotency {
                 key: digest,
                 body: digest,
             }
         }),
-    }
+    )
 }
 
 /// The place of a connected client.

@@ -165,18 +165,18 @@ impl World {
             key: Digest(u128::from(wish)),
             body: Digest(0),
         };
-        let order = Order {
-            key: ChannelKey {
+        let order = Order::unchecked(
+            ChannelKey {
                 app: "a".parse().unwrap(),
                 channel: "c".parse().unwrap(),
             },
-            action: Action::Publish(Content::new(
+            Action::Publish(Content::new(
                 format!("{gateway}-{}", ticket.0),
                 wish.to_string(),
             )),
-            accepted_at: UnixTime(0),
-            idempotency: self.keys.then_some(idempotency),
-        };
+            UnixTime(0),
+        )
+        .with_idempotency(self.keys.then_some(idempotency));
         let uplink = &mut self.uplinks[gateway];
         uplink.push(self.now, ticket, order).unwrap();
         uplink.send(self.now, self.fence, to(gateway, &mut self.messages));

@@ -1,4 +1,4 @@
-//! The rules below all protocols: the table of access, one user, one outcome, and the account of work.
+//! The rules below all protocols: the tables of access and of behaviour, one user, one outcome, and the account of work.
 //! The tests are in `clients/access`.
 
 use std::path::{Path, PathBuf};
@@ -19,11 +19,37 @@ use crate::storage::upgrade::format_of_program;
 
 const APPS: &str = include_str!("../../clients/access/apps.toml");
 const REVOCABLE: &str = include_str!("../../clients/access/revocable.toml");
+const BEHAVIOUR: &str = include_str!("../../clients/access/behaviour.txt");
+const OF_ACCESS: &str = "access/table.test.mjs";
+const OF_BEHAVIOUR: &str = "access/behaviour.test.mjs";
 const OF_FILE: &str = "plain,events,migrated,proxied";
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
 
-fn namespaces() -> &'static str {
-    APPS.split("[[apps]]").next().unwrap_or_default()
+fn namespaces_of(file: &str) -> &str {
+    file.split("[[apps]]").next().unwrap_or_default()
+}
+
+/// The file for both tables. A row of that of behaviour is known by the number of its line.
+fn for_both_tables() -> String {
+    let mut namespaces = namespaces_of(APPS).to_owned();
+    let mut apps = APPS[namespaces.len()..].to_owned();
+    for (number, line) in (1..).zip(BEHAVIOUR.lines()) {
+        let cells = Vec::from_iter(line.split('|').map(str::trim));
+        let settings = cells.get(2).unwrap_or(&"").replace(" & ", "\n");
+        match cells.get(1).copied() {
+            Some("namespace") => {
+                namespaces += &format!("[[namespaces]]\nmatch = '*row{number}.*'\n{settings}\n");
+            }
+            Some("app") => apps.extend(["pusher", "centrifuge", "stream"].map(|protocol| {
+                let id = format!("row{number}-{protocol}");
+                format!(
+                    "[[apps]]\nid = '{id}'\nkey = '{id}-key'\nsecret = '{id}-secret'\n{settings}\n"
+                )
+            })),
+            _ => {}
+        }
+    }
+    namespaces + &apps
 }
 
 /// The command of a test, with another program.
@@ -67,23 +93,24 @@ struct Programs<'a> {
 }
 
 /// Like [`in_a_cluster_of`], with this version.
-async fn in_a_cluster(apps: &str, file: &str) -> Result<()> {
+async fn in_a_cluster(apps: &str, files: &[&str]) -> Result<()> {
     let programs = Programs {
         nodes: [binary(); 3],
         gateways: binary(),
     };
-    in_a_cluster_of(programs, apps, file).await
+    in_a_cluster_of(programs, apps, files).await
 }
 
-/// Runs a file of tests against three nodes and two gateways. If a node is of the earlier version,
+/// Runs files of tests against three nodes and two gateways. If a node is of the earlier version,
 /// that version has founded the cluster. Otherwise only the nodes have the namespaces.
-async fn in_a_cluster_of(programs: Programs<'_>, apps: &str, file: &str) -> Result<()> {
+async fn in_a_cluster_of(programs: Programs<'_>, apps: &str, files: &[&str]) -> Result<()> {
+    let namespaces = namespaces_of(if apps == REVOCABLE { APPS } else { apps });
     let (mut cluster, backend, folder) = (
         Cluster::empty(&NODES).await?,
         free_address()?,
         Folder::new()?,
     );
-    let config = folder.file("node.toml", namespaces())?;
+    let config = folder.file("node.toml", namespaces)?;
     let arguments = ["--config", &config.to_string_lossy()];
     let older = programs.nodes.into_iter().find(|it| *it != binary());
     cluster.binary = older.unwrap_or(binary()).to_owned();
@@ -101,7 +128,7 @@ async fn in_a_cluster_of(programs: Programs<'_>, apps: &str, file: &str) -> Resu
     }
     cluster.binary = programs.gateways.to_owned();
     let is_older = older.is_some();
-    let apps = apps.replace(namespaces(), if is_older { namespaces() } else { "" });
+    let apps = apps.replace(namespaces, if is_older { namespaces } else { "" });
     cluster
         .add_gateways_of(&apps.replace("BACKEND", &backend), &["c1", "c2"])
         .await?;
@@ -128,39 +155,55 @@ async fn in_a_cluster_of(programs: Programs<'_>, apps: &str, file: &str) -> Resu
         ("IS_0_2_0", is_0_2_0(programs.gateways).await?.into()),
         ("SHARE", if is_soak() { "" } else { "1" }.into()),
     ];
-    run_node_test(file, &places, || {
-        gateways.map(|gateway| gateway.log()).concat()
-    })
-    .await
-}
-
-async fn table_in_a_server(program: &Path, more: &[(&str, &str)]) -> Result<()> {
-    let (place, backend) = (Single::new()?, free_address()?);
-    let command = place.command(&APPS.replace("BACKEND", &backend))?;
-    let server = Dev::start_command(of_program(program, &command)).await?;
-    // In two runs, so that each stays well within the time of a script.
-    for apps in ["plain,events", "migrated,proxied"] {
-        let more = [more, &[("APPS", apps)]].concat();
-        against(&server, "access/table.test.mjs", &backend, &more).await?;
+    for file in files {
+        run_node_test(file, &places, || gateways.map(|it| it.log()).concat()).await?;
     }
     Ok(())
 }
 
+/// An earlier version has only the table of access.
+fn file_for(program: &Path) -> String {
+    match program == binary() {
+        true => for_both_tables(),
+        false => APPS.to_owned(),
+    }
+}
+
+async fn table_in_a_server(program: &Path, more: &[(&str, &str)]) -> Result<()> {
+    let (place, backend) = (Single::new()?, free_address()?);
+    let command = place.command(&file_for(program).replace("BACKEND", &backend))?;
+    let server = Dev::start_command(of_program(program, &command)).await?;
+    // In two runs, so that each stays well within the time of a script.
+    for apps in ["plain,events", "migrated,proxied"] {
+        let more = [more, &[("APPS", apps)]].concat();
+        against(&server, OF_ACCESS, &backend, &more).await?;
+    }
+    if program == binary() {
+        against(&server, OF_BEHAVIOUR, &backend, &[]).await?;
+    }
+    Ok(())
+}
+
+async fn start_dev(program: &Path, folder: &Folder, file: &str) -> Result<Dev> {
+    let words = ["dev", "--listen=127.0.0.1:0", "--admin=127.0.0.1:0"];
+    let mut command = command_of(program, words);
+    command.arg("--config").arg(folder.file("dev.toml", file)?);
+    Dev::start_command(command).await
+}
+
 async fn table_in_dev(program: &Path, more: &[(&str, &str)]) -> Result<()> {
-    let folder = Folder::new()?;
-    let mut command = command_of(
-        program,
-        [
-            "dev",
-            "--listen=127.0.0.1:0",
-            "--admin=127.0.0.1:0",
-            "--config",
-        ],
-    );
-    command.arg(folder.file("dev.toml", namespaces())?);
-    let server = Dev::start_command(command).await?;
+    let (folder, file, backend) = (Folder::new()?, file_for(program), free_address()?);
+    let server = start_dev(program, &folder, namespaces_of(&file)).await?;
     let more = [more, &[("APPS", "app-id")]].concat();
-    against(&server, "access/table.test.mjs", &free_address()?, &more).await
+    against(&server, OF_ACCESS, &backend, &more).await?;
+    if program == binary() {
+        against(&server, OF_BEHAVIOUR, &backend, &[("IS_DEFAULT_APP", "1")]).await?;
+        // It has its default app only if the file has none.
+        let folder = Folder::new()?;
+        let server = start_dev(program, &folder, &file.replace("BACKEND", &backend)).await?;
+        against(&server, OF_BEHAVIOUR, &backend, &[]).await?;
+    }
+    Ok(())
 }
 
 #[tokio::test]
@@ -175,12 +218,12 @@ async fn the_table_holds_in_dev() -> Result<()> {
 
 #[tokio::test]
 async fn the_table_holds_in_a_cluster() -> Result<()> {
-    in_a_cluster(APPS, "access/table.test.mjs").await
+    in_a_cluster(&for_both_tables(), &[OF_ACCESS, OF_BEHAVIOUR]).await
 }
 
 #[tokio::test]
 async fn the_table_holds_for_revoked_tokens_and_blocked_users() -> Result<()> {
-    in_a_cluster(REVOCABLE, "access/table.test.mjs").await
+    in_a_cluster(REVOCABLE, &[OF_ACCESS]).await
 }
 
 #[tokio::test]
@@ -202,7 +245,7 @@ async fn the_table_holds_with_nodes_of_the_earlier_version() -> Result<()> {
         nodes: [&older, &older, binary()],
         gateways: binary(),
     };
-    in_a_cluster_of(programs, APPS, "access/table.test.mjs").await
+    in_a_cluster_of(programs, APPS, &[OF_ACCESS]).await
 }
 
 /// An upgrade begins with the nodes. Gateways keep their access holes until they are replaced.
@@ -215,7 +258,7 @@ async fn new_nodes_change_no_cell_at_gateways_of_the_earlier_version() -> Result
         nodes: [binary(), binary(), &older],
         gateways: &older,
     };
-    in_a_cluster_of(programs, APPS, "access/table.test.mjs").await
+    in_a_cluster_of(programs, APPS, &[OF_ACCESS]).await
 }
 
 #[tokio::test]
@@ -224,7 +267,7 @@ async fn every_way_to_disconnect_ends_a_user_in_all_protocols() -> Result<()> {
         "id = \"events\"",
         "id = \"events\"\nmembers_are_users = true",
     );
-    in_a_cluster(&apps, "access/users.test.mjs").await
+    in_a_cluster(&apps, &["access/users.test.mjs"]).await
 }
 
 #[tokio::test]
@@ -235,6 +278,11 @@ async fn status_fails_while_all_attempts_at_an_app_are_refused() -> Result<()> {
 #[tokio::test]
 async fn a_plain_app_serves_all_protocols_and_says_what_is_off() -> Result<()> {
     crate::protocols::token_clients::with_own_servers("access/plain.test.mjs").await
+}
+
+#[tokio::test]
+async fn a_passing_failure_of_the_backend_leaves_no_page_deaf() -> Result<()> {
+    crate::protocols::token_clients::with_own_servers("tokens/retries.test.mjs").await
 }
 
 /// Runs a file of tests that start their own clusters.

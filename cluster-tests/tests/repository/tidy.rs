@@ -77,9 +77,10 @@ fn only_the_server_s_own_channels_bypass_the_decision_about_access() {
             .split("#[cfg(test)]\nmod tests {")
             .next()
             .unwrap_or_default();
-        let bypasses = ["by_server", "of_session"]
+        let bypasses = ["by_server", "of_session", "of_operator"]
             .iter()
-            .any(|call| product.contains(&format!("Authorization::{call}")));
+            .any(|call| product.contains(&format!("Authorization::{call}")))
+            || product.contains("Order::unchecked") && name != "core/src/access.rs";
         callers.extend((bypasses && !name.contains("/tests")).then_some(name));
     }
     assert_eq!(
@@ -91,6 +92,8 @@ fn only_the_server_s_own_channels_bypass_the_decision_about_access() {
             "core/src/protocol/mastodon/session.rs",
             // The channel of a user who has proved to be that user.
             "core/src/worker/users.rs",
+            // What an operator orders by the admin API.
+            "src/lib.rs",
             // The commands of a session whose secret is verified.
             "src/protocol/centrifuge/clients.rs",
         ]

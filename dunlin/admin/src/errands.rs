@@ -299,7 +299,8 @@ async fn perform(admin: &Admin, errand: Errand) -> Reply {
                 json!(closed.ok_or((503, "the gateway is shutting down".to_owned()))?)
             }
             Errand::CheckRevocation(change) => {
-                revoking::check(gateway()?, &change).map(|_| Value::Null)?
+                revoking::check(gateway()?, &change)?;
+                revoking::members_are_users(gateway()?, &change.user.app).into()
             }
             Errand::Revoke(change) => revoking::perform(gateway()?, change).await?,
             Errand::Digests { salt, by_app } => {

@@ -74,33 +74,38 @@ async fn disconnect(change: Change) -> Response {
         let Some(gateway) = change.admin.with_view(plans::publishing_gateway).await else {
             return problem(StatusCode::SERVICE_UNAVAILABLE, plans::NO_MESSENGER.into());
         };
-        let errand = Errand::Disconnect(
-            user.app.clone(),
-            user.channel.user().unwrap_or_default().into(),
-        );
-        let gateways = errands::peers(&change.admin, Question::Gateways)
-            .await
-            .unwrap_or_default();
-        let (closed, missing) =
-            errands::ask_all::<Option<u64>>(&change.admin, gateways, errand, errands::QUICK).await;
-        let unanswered = missing.into_iter().map(|missing| Unanswered {
-            name: missing.peer.name,
-            why: missing.why,
-        });
-        // Some gateways can lack an app on purpose.
-        let is_unknown = closed.values().all(Option::is_none);
-        let lacking = closed.keys().filter(|_| is_unknown).map(|peer| Unanswered {
-            name: peer.name.clone(),
-            why: format!("no app has the id {}", user.app),
-        });
-        let done = Disconnected {
-            connections: closed.values().flatten().sum(),
-            unanswered: unanswered.chain(lacking).collect(),
-        };
+        let done = close_connections(&change.admin, &user).await;
         // The order in the user's channel also reaches a gateway that is away.
         order(&change.admin, gateway, task, Json(done).into_response()).await
     };
     change.run(Action::Disconnect(user.clone()), perform).await
+}
+
+/// Closes the connections that an operator sees for a user, at each gateway that answers.
+pub(super) async fn close_connections(admin: &Admin, user: &ChannelKey) -> Disconnected {
+    let errand = Errand::Disconnect(
+        user.app.clone(),
+        user.channel.user().unwrap_or_default().into(),
+    );
+    let gateways = errands::peers(admin, Question::Gateways)
+        .await
+        .unwrap_or_default();
+    let (closed, missing) =
+        errands::ask_all::<Option<u64>>(admin, gateways, errand, errands::QUICK).await;
+    let unanswered = missing.into_iter().map(|missing| Unanswered {
+        name: missing.peer.name,
+        why: missing.why,
+    });
+    // Some gateways can lack an app on purpose.
+    let is_unknown = closed.values().all(Option::is_none);
+    let lacking = closed.keys().filter(|_| is_unknown).map(|peer| Unanswered {
+        name: peer.name.clone(),
+        why: format!("no app has the id {}", user.app),
+    });
+    Disconnected {
+        connections: closed.values().flatten().sum(),
+        unanswered: unanswered.chain(lacking).collect(),
+    }
 }
 
 fn user(body: &ChangeBody) -> Result<ChannelKey, String> {

@@ -15,6 +15,7 @@ use serde_json::json;
 
 use super::actions::ChangeRequest;
 use super::errands::{GatewayHandles, ask, gateway_of};
+use super::gateways::close_connections;
 use super::parameters::Parameters;
 use super::{Admin, ErrorResponse, NOT_A_NODE, Role};
 
@@ -31,11 +32,21 @@ async fn revoke(mut request: ChangeRequest) -> Result<Response, ErrorResponse> {
     let change = parse(std::mem::take(&mut request.body))?;
     let (admin, app, verb) = (&request.admin, change.user.app.clone(), change.verb());
     let gateway = gateway_of(admin, &app).await?;
-    ask(admin, &gateway, Errand::CheckRevocation(change.clone())).await?;
-    if let Some(response) = step.respond(&change.plan()) {
+    let checked = ask(admin, &gateway, Errand::CheckRevocation(change.clone())).await?;
+    if let Some(response) = step.respond(&change.plan(checked == true)) {
         return Ok(response);
     }
-    let done = ask(admin, &gateway, Errand::Revoke(change)).await;
+    let blocked = change.is_block().then(|| change.user.clone());
+    let mut done = ask(admin, &gateway, Errand::Revoke(change)).await;
+    // An operator also reaches the members with this id, which a standing may not concern.
+    if let Some(user) = blocked.filter(|_| done.is_ok()) {
+        let closed = close_connections(admin, &user).await;
+        if let (Ok(restrictions), false) = (&mut done, closed.unanswered.is_empty())
+            && restrictions["members_can_return"] == true
+        {
+            restrictions["unanswered"] = json!(closed.unanswered);
+        }
+    }
     // The event does not name the user, because every viewer reads it.
     let doubt = done.as_ref().map_or(", without a confirmation", |_| "");
     request.record(format!("{verb} a user of {app}{doubt}"));
@@ -66,11 +77,20 @@ pub(super) fn check(gateway: &GatewayHandles, change: &UserChange) -> Result<Rev
     checked.map_err(|why| (400, why.to_string()))
 }
 
+pub(super) fn members_are_users(gateway: &GatewayHandles, app: &AppId) -> bool {
+    gateway.app(app).is_some_and(|app| app.members_are_users)
+}
+
 /// Performs a change at a gateway.
 pub(super) async fn perform(gateway: &GatewayHandles, change: UserChange) -> Reply {
     let revocation = check(gateway, &change)?;
+    let are_users = members_are_users(gateway, &change.user.app);
     match gateway.inspector.revoke(change.user, revocation).await {
-        Ok(standing) => Ok(json!(Restrictions::of(standing, UnixTime::now()))),
+        Ok(standing) => Ok(json!(Restrictions::of(
+            standing,
+            are_users,
+            UnixTime::now()
+        ))),
         Err(code) => {
             let why = format!("{} ({code})", standing::failure(code));
             Err((code.http_status(), why))
@@ -87,5 +107,9 @@ pub(super) fn restrictions(
     let app = gateway.app(app).filter(|app| app.revocable_for.is_some())?;
     let user = app.channel(ChannelName::of_user(user).ok()?);
     let standing = gateway.inspector.standing(&user).unwrap_or_default();
-    Some(Restrictions::of(standing, UnixTime::now()))
+    Some(Restrictions::of(
+        standing,
+        app.members_are_users,
+        UnixTime::now(),
+    ))
 }

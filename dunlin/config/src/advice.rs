@@ -32,8 +32,10 @@ pub(crate) fn about_unknown_key(key: &str, known: &[&str]) -> String {
     let similar = known.iter().filter(|known| likeness(known) > 0.7);
     let nearest = similar.max_by(|a, b| likeness(a).total_cmp(&likeness(b)));
 
-    match (of_other_servers(key), nearest) {
-        (Some(advice), _) => advice.to_owned(),
+    let is_in_table = known.contains(&"ping_interval_s") || known.contains(&"force_recovery");
+    let ordinary = for_ordinary_app(key).filter(|_| !is_in_table);
+    match (of_other_servers(key).map(Into::into).or(ordinary), nearest) {
+        (Some(advice), _) => advice,
         (_, Some(nearest)) if places.is_empty() => format!("did you mean `{nearest}`?"),
         (_, None) if places.is_empty() => format!("expected one of `{}`", known.join("`, `")),
         (_, Some(nearest)) => format!(
@@ -42,6 +44,29 @@ pub(crate) fn about_unknown_key(key: &str, known: &[&str]) -> String {
         ),
         (_, None) => format!("it belongs {}", places.join(", or ")),
     }
+}
+
+/// The advice for a key of an app from Centrifugo that stands elsewhere. Adding that table would change
+/// who may connect, so it must not be the first remedy.
+fn for_ordinary_app(key: &str) -> Option<String> {
+    let tables = layout::tables().into_iter();
+    let mut homes = tables.filter(|table| table.keys.contains(&key)).peekable();
+    let header = homes.peek()?.header.to_owned();
+    if !homes.all(|table| table.header.contains("apps.centrifuge")) {
+        return None;
+    }
+    let remedy = match key {
+        "channels_max" => "set `subscriptions_max` in [limits]",
+        "history_limit" => {
+            "clients read as much as their `limit` asks for; see `history_publications` in [[namespaces]]"
+        }
+        "allow_tags_filter" => "every client may use filters",
+        "api_key" => "the server API is at /apps/ID/api, with the app's secret as its key",
+        _ => "an ordinary app does not need it",
+    };
+    Some(format!(
+        "{remedy}. Only in an app from Centrifugo it belongs in {header}, which replaces the app's rules of access"
+    ))
 }
 
 /// Keys that people know from other servers.
@@ -108,6 +133,8 @@ mod tests {
             (app, "ack = 'disk'", "it belongs in [[namespaces]]"),
             (app, "[apps.webhooks]", "the line [[apps.webhooks]]"),
             (app, "[apps.limits]", "in no other table; write [limits]"),
+            (app, "channels_max = 200", "set `subscriptions_max`"),
+            (app, "anonymous = 'always'", "replaces the app's rules"),
             (app, "colour = 1", "expected one of `id`, `key`"),
             ("", "client_events = true", "it belongs in [[apps]]"),
             ("", "connections_max = 1", "in [[apps]], or in [limits]"),

@@ -120,10 +120,10 @@ pub struct AppConfig {
         skip_serializing_if = "Vec::is_empty"
     )]
     transient_events: Vec<String>,
-    /// Whether to count subscribers. Clients then receive `pusher:subscription_count` events, and backends can request the count with `info`.
+    /// Whether to count subscribers. Pusher clients then receive `pusher:subscription_count`, event streams with `subscription_count=true` receive `dunlin:count`, Centrifuge clients can call `presence_stats`, and backends can ask with `info`.
     #[serde(deserialize_with = "written::boolean", default)]
     pub(crate) subscription_count: bool,
-    /// Whether the ids of presence members are ids of users. A disconnect of a user then also ends the connections that are members with this id, as in Reverb.
+    /// Whether the ids of presence members are ids of users. A backend's disconnect or block of a user then also ends the connections that are members with this id, as in Reverb.
     #[serde(
         deserialize_with = "written::boolean",
         default,
@@ -133,7 +133,7 @@ pub struct AppConfig {
     /// Maximum client events per second of each client, with a burst of twice as many. 0 means no limit. Further events are refused with error 4301.
     #[serde(deserialize_with = "written::count", default = "client_events_default")]
     pub(crate) client_events_per_s: u32,
-    /// Seconds in which a client must sign in or subscribe to a channel that needs a signature. 0 means that this is not required. Other clients are disconnected with code 4009.
+    /// Seconds in which a client must sign in or subscribe to a channel that needs a signature. 0 means that this is not required. Other clients are disconnected with code 4009 or 3502. Event streams cannot sign in later, so anonymous ones stay open.
     #[serde(deserialize_with = "written::seconds", default)]
     pub(crate) user_authentication_timeout_s: u32,
     /// Lets the backend revoke tokens and block users. A token with a user then needs `iat`, and an `exp` at most this many seconds later. 0 turns this off; the maximum is 2592000 (30 days).
@@ -288,7 +288,7 @@ impl AppConfig {
             return Err(("transient_events".into(), message));
         }
         if let Some(centrifuge) = self.table() {
-            centrifuge.settings()?;
+            centrifuge.settings(self.key_for_bare_paths().is_some())?;
             centrifuge.check_apart_from(&self.secret)?;
             if let Some(previous) = self.previous_secret() {
                 centrifuge.check_apart_from(&previous.0)?;
@@ -337,7 +337,9 @@ impl AppConfig {
         let issuers = (!self.issuers.is_empty()).then_some("issuers");
         let of_second = issuers.or(self.centrifuge.as_ref().map(|_| "centrifuge"));
         let of_fourth = (self.listed_max.map(|_| "listed_max"))
-            .or((!self.transient_events.is_empty()).then_some("transient_events"));
+            .or((!self.transient_events.is_empty()).then_some("transient_events"))
+            .or((self.table().filter(|table| table.has_paths_by_app()))
+                .map(|_| "centrifuge.paths without centrifuge.bare_paths"));
         (of_fourth.map(|key| (Format::Four, key)))
             .or(of_third.map(|key| (Format::Three, key)))
             .or(of_second.map(|key| (Format::Two, key)))
@@ -484,12 +486,14 @@ impl AppConfig {
         app.revocable_for =
             (self.revocable_for_s > 0).then(|| Duration::from_secs(self.revocable_for_s.into()));
         app.issuers = issuers(&self.issuers).unwrap_or_default();
+        app.bare_paths = self.key_for_bare_paths().is_some();
         match &self.centrifuge {
-            Some(Centrifuge::Table(table)) => app.centrifuge = table.settings().ok().map(Arc::new),
+            Some(Centrifuge::Table(table)) => {
+                app.centrifuge = table.settings(app.bare_paths).ok().map(Arc::new)
+            }
             Some(Centrifuge::Switch(false)) => app.centrifuge = None,
             Some(Centrifuge::Switch(true)) | None => {}
         }
-        app.bare_paths = self.key_for_bare_paths().is_some();
         app.leniency = self.production_has_events.map(|client_events| {
             let plain = App::new(self.id.clone(), &self.key, self.secret.expose());
             Arc::new(Leniency::beside(App {

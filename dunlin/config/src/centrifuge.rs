@@ -191,6 +191,11 @@ impl CentrifugeConfig {
             .find_map(|(key, is_set)| is_set.then_some(key))
     }
 
+    /// Whether its paths rely on the key `bare_paths` of the app, which gateways of 0.3.0 do not read for them.
+    pub(super) fn has_paths_by_app(&self) -> bool {
+        !self.paths.is_empty() && !self.bare_paths
+    }
+
     /// Refuses a secret of the app as a secret of these tokens.
     pub(super) fn check_apart_from(&self, secret: &Secret) -> Result<(), Invalid> {
         for (key, tokens) in [
@@ -206,14 +211,15 @@ impl CentrifugeConfig {
     }
 
     /// The error has a text on the invalid line of a file, and the message.
-    pub(super) fn settings(&self) -> Result<Settings, Invalid> {
-        self.checked().map_err(|(path, why)| {
+    /// `has_bare_paths`: whether the app asks for them, by either key.
+    pub(super) fn settings(&self, has_bare_paths: bool) -> Result<Settings, Invalid> {
+        self.checked(has_bare_paths).map_err(|(path, why)| {
             let key = path.rsplit('.').next().unwrap_or_default().to_owned();
             (key, format!("centrifuge.{path}: {why}"))
         })
     }
 
-    fn checked(&self) -> Result<Settings, Invalid> {
+    fn checked(&self, has_bare_paths: bool) -> Result<Settings, Invalid> {
         for (key, value, least, most) in [
             ("ping_interval_s", self.ping_interval_s, 1, 3_600),
             ("pong_timeout_s", self.pong_timeout_s, 0, 3_600),
@@ -284,7 +290,7 @@ impl CentrifugeConfig {
                 app_tokens: self.app_tokens.unwrap_or_default(),
             },
             api: self.api()?,
-            paths: self.paths()?,
+            paths: self.paths(has_bare_paths)?,
             backend_checks_origin: self.backend_checks_origin,
             api_errors_as_status: self.api_errors_as_status,
             anonymous: match self.anonymous {
@@ -335,7 +341,7 @@ impl CentrifugeConfig {
     }
 
     /// In the order of [`PATHS`].
-    fn paths(&self) -> Result<Vec<(&'static str, String)>, Invalid> {
+    fn paths(&self, has_bare_paths: bool) -> Result<Vec<(&'static str, String)>, Invalid> {
         let name_of = |usual: &'static str| usual.rsplit('/').next().unwrap_or_default();
         let path_of = |usual| self.paths.get(name_of(usual)).map_or(usual, String::as_str);
         for (name, path) in &self.paths {
@@ -348,7 +354,7 @@ impl CentrifugeConfig {
                     "expected one of the names {}",
                     PATHS.map(name_of).join(", ")
                 )
-            } else if !self.bare_paths {
+            } else if !has_bare_paths {
                 "needs bare_paths = true".into()
             } else if !path.starts_with('/')
                 || path.ends_with('/') && (path != "/" || name == "api")

@@ -14,6 +14,14 @@ pub fn to_file(import: &Import) -> Result<(String, File), String> {
 }
 
 impl File {
+    /// What is wrong with the keys of its apps, although they are valid.
+    pub fn warnings_of_keys(&self) -> impl Iterator<Item = String> {
+        self.sections.apps.iter().filter_map(|config| {
+            let warning = config.app().warning_of_key()?;
+            Some(format!("app {}: {warning}", config.id))
+        })
+    }
+
     /// Adds what the variables define and this configuration does not.
     pub(super) fn add_foreign(&mut self) -> Result<(), String> {
         if !self.sections.apps.is_empty() || self.clients.apps_database.is_some() {

@@ -11,6 +11,7 @@
 //! `cluster-tests/clients/access` has its decisions.
 
 mod actions;
+mod limits;
 mod policy;
 mod rule;
 
@@ -22,6 +23,7 @@ use proto::channel::{ChannelKey, ChannelName};
 use proto::content::Content;
 use proto::error::ErrorCode;
 use proto::id::ConnectionId;
+use proto::message::CommandKind;
 use proto::rules::RuleBook;
 use proto::time::UnixTime;
 use sha2::{Digest, Sha512};
@@ -33,10 +35,11 @@ pub use actions::{
     Action, Basis, Choices, CountMembers, Manage, Publish, ReadHistory, ReadMembers, SendEvent,
     Subscribe,
 };
-pub use policy::{
-    admits_streams, check_info, has_members, is_listed, needs_no_credential, options, plain_kind,
-    subscriptions_max,
+pub use limits::{
+    Bound, check_info, check_lowered, check_payload, check_subscriptions, history_max,
 };
+pub(crate) use policy::admits_streams;
+pub use policy::{check_stream, has_members, is_listed, needs_no_credential, options, plain_kind};
 pub use rule::Rule;
 
 /// A client or a backend, with all that it has proved.
@@ -180,18 +183,33 @@ impl Authorization<Publish> {
         let key = app.channel(session_channel(secret)?);
         Some(Self {
             key,
-            action: Publish(()),
+            action: Publish::OF_SERVER,
         })
     }
 
     /// The order that publishes a message.
-    pub fn order(self, content: Content, accepted_at: UnixTime) -> Order {
-        Order {
-            key: self.key,
-            action: uplink::Action::Publish(content),
-            accepted_at,
-            idempotency: None,
+    ///
+    /// # Errors
+    /// Its data is too large.
+    pub fn order(self, content: Content, accepted_at: UnixTime) -> Result<Order, Rule> {
+        check_payload(self.action.bytes_max, content.data.as_bytes().len())?;
+        let action = uplink::Action::Publish(content);
+        Ok(Order::unchecked(self.key, action, accepted_at))
+    }
+}
+
+impl Authorization<Manage> {
+    /// For an operator, whose scope the admin API has checked. A test lists the callers.
+    pub fn of_operator(key: ChannelKey) -> Self {
+        Self {
+            key,
+            action: Manage(()),
         }
+    }
+
+    /// The order that performs a command.
+    pub fn order(self, command: CommandKind, accepted_at: UnixTime) -> Order {
+        Order::unchecked(self.key, uplink::Action::Command(command), accepted_at)
     }
 }
 
@@ -209,10 +227,10 @@ pub(crate) fn session_channel(secret: &str) -> Option<ChannelName> {
 }
 
 impl From<Authorization<SendEvent>> for Authorization<Publish> {
-    fn from(Authorization { key, .. }: Authorization<SendEvent>) -> Self {
+    fn from(Authorization { key, action }: Authorization<SendEvent>) -> Self {
         Self {
             key,
-            action: Publish(()),
+            action: action.0,
         }
     }
 }
@@ -222,7 +240,7 @@ impl From<Authorization<Manage>> for Authorization<Publish> {
     fn from(Authorization { key, .. }: Authorization<Manage>) -> Self {
         Self {
             key,
-            action: Publish(()),
+            action: Publish::OF_SERVER,
         }
     }
 }

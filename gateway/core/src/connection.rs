@@ -8,6 +8,7 @@ use proto::channel::{ChannelKey, ChannelName};
 use proto::id::ConnectionId;
 use proto::time::Timestamp;
 
+use crate::access::Rule;
 use crate::limits::{Bucket, Throttle};
 
 /// Consecutive commands over the rate after which a client is disconnected.
@@ -112,19 +113,20 @@ impl Connection {
     /// Counts a subscription against the rate.
     ///
     /// # Errors
-    /// It exceeds this number per second.
-    pub fn admit_subscribe(&mut self, now: Timestamp) -> Result<(), u32> {
-        self.subscribes.take(now)
+    /// It exceeds the rate.
+    pub fn admit_subscribe(&mut self, now: Timestamp) -> Result<(), Rule> {
+        self.subscribes.take(now).map_err(Rule::SubscribeRate)
     }
 
     /// Counts a publish against the rate of the app.
     ///
     /// # Errors
-    /// It exceeds this number per second.
-    pub fn admit_publish(&mut self, now: Timestamp) -> Result<(), u32> {
+    /// It exceeds the rate.
+    pub fn admit_publish(&mut self, now: Timestamp) -> Result<(), Rule> {
         self.publishes
             .as_mut()
             .map_or(Ok(()), |publishes| publishes.take(now))
+            .map_err(Rule::EventRate)
     }
 
     /// Counts a command against the message rate.
@@ -226,8 +228,12 @@ mod tests {
         let app = Arc::new(app);
         connection.set_app(Arc::clone(&app), START);
         let mut publish = || connection.admit_publish(START);
-        assert_eq!((publish(), publish()), (Ok(()), Err(1)));
+        assert_eq!((publish(), publish()), (Ok(()), Err(Rule::EventRate(1))));
         connection.set_app(app, START);
-        assert_eq!(connection.admit_publish(START), Err(1), "the same bucket");
+        assert_eq!(
+            connection.admit_publish(START),
+            Err(Rule::EventRate(1)),
+            "the same bucket"
+        );
     }
 }

@@ -32,6 +32,7 @@ mod resuming;
 mod roles;
 
 pub use crate::workers::ConnectionIndex;
+pub use progress::Span;
 pub(crate) use progress::Start;
 pub use resuming::{NewMember, ResumeBatch, ResumeOutcome};
 

@@ -64,13 +64,12 @@ const KEPT: usize = 32;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket(pub u64);
 
-/// A publish or a command for the owner of a channel.
+/// A publish or a command for the owner of a channel. An [authorisation](crate::access::Authorization)
+/// makes it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Order {
-    /// The channel.
-    pub key: ChannelKey,
-    /// What the owner does.
-    pub action: Action,
+    pub(crate) key: ChannelKey,
+    pub(crate) action: Action,
     /// When the gateway accepted the request.
     pub accepted_at: UnixTime,
     /// The publisher's idempotency key. Commands have none.
@@ -87,14 +86,38 @@ pub enum Action {
 }
 
 impl Order {
-    /// A command without the time of its acceptance.
-    pub fn command(key: ChannelKey, kind: CommandKind) -> Self {
+    /// For operators, benchmarks and simulations, which are no clients. A test lists the callers.
+    pub fn unchecked(key: ChannelKey, action: Action, accepted_at: UnixTime) -> Self {
         Self {
             key,
-            action: Action::Command(kind),
-            accepted_at: UnixTime(0),
+            action,
+            accepted_at,
             idempotency: None,
         }
+    }
+
+    /// A command of the gateway itself, without the time of its acceptance.
+    pub(crate) fn command(key: ChannelKey, kind: CommandKind) -> Self {
+        Self::unchecked(key, Action::Command(kind), UnixTime(0))
+    }
+
+    /// The same with an idempotency key, if there is one.
+    #[must_use]
+    pub fn with_idempotency(self, idempotency: Option<Idempotency>) -> Self {
+        Self {
+            idempotency,
+            ..self
+        }
+    }
+
+    /// The channel.
+    pub fn key(&self) -> &ChannelKey {
+        &self.key
+    }
+
+    /// What the owner does.
+    pub fn action(&self) -> &Action {
+        &self.action
     }
 
     /// The message, unless this is a command.

@@ -675,6 +675,11 @@ impl<S: io::Write> Worker<S> {
                     (channels.hub).set_role(client, &connection.key(channel), Role::Listener);
                 }
             }
+            Task::Filter(channel, encoding) => {
+                if let Some(connection) = clients.connection(client) {
+                    (channels.hub).filter(client, &connection.key(channel), encoding);
+                }
+            }
             Task::Identify(channel) => users::follow(clients, channels, client, channel),
             Task::Unsubscribe(channel, _) if channel.user().is_some() => {}
             Task::Unsubscribe(channel, is_repeated) => {

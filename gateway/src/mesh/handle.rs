@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use proto::channel::ChannelKey;
 use proto::error::ErrorCode;
 use proto::id::AppId;
 use proto::inspection::{Answer, Question};
@@ -17,6 +16,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::timeout;
 
 use crate::budget::Budget;
+use crate::core::access::{Authorization, Manage};
 use crate::core::edge::{ASK_PATIENCE, Input};
 use crate::core::uplink::{Accepted, Action, DEADLINE, Order, Ticket};
 use crate::core::work::{Party, Resource, WAIT_MAX};
@@ -150,7 +150,7 @@ impl Handle {
         let Some(first) = orders.first() else {
             return Ok(Vec::new());
         };
-        let mut reservation = self.publishes.reservation(&first.key.app, party);
+        let mut reservation = self.publishes.reservation(&first.key().app, party);
         reservation.grow(orders.iter().map(bytes_of).sum()).await?;
         let count = orders.len();
         let room = match self.room().await {
@@ -173,11 +173,8 @@ impl Handle {
 
     /// Closes all connections of a user, at all gateways. The command is a publication in the
     /// user's channel, to which these connections are subscribed.
-    pub(crate) async fn disconnect(&self, user: ChannelKey) -> Result<(), ErrorCode> {
-        let order = Order {
-            accepted_at: UnixTime::now(),
-            ..Order::command(user, CommandKind::Disconnect)
-        };
+    pub(crate) async fn disconnect(&self, user: Authorization<Manage>) -> Result<(), ErrorCode> {
+        let order = user.order(CommandKind::Disconnect, UnixTime::now());
         self.publish(order).await.map(drop)
     }
 
@@ -185,16 +182,14 @@ impl Handle {
     /// one any more, or fails after [`DEADLINE`].
     pub(crate) async fn revoke(
         &self,
-        user: ChannelKey,
+        user: Authorization<Manage>,
         change: Revocation,
     ) -> Result<Standing, ErrorCode> {
-        let order = Order {
-            accepted_at: UnixTime::now(),
-            ..Order::command(user.clone(), CommandKind::Revoke(change))
-        };
+        let key = user.key().clone();
+        let order = user.order(CommandKind::Revoke(change), UnixTime::now());
         let confirmed = async {
             self.publish(order).await?;
-            match self.query(None, QueryKind::Standing { key: user }).await {
+            match self.query(None, QueryKind::Standing { key }).await {
                 // The shard can have lost its state between the two requests.
                 Ok(QueryAnswer::Standing { standing, .. }) if standing.includes(change) => {
                     Ok(standing)
@@ -246,11 +241,11 @@ impl Handle {
 
     /// Publishes for a client. `false`: there is no room.
     pub(crate) fn publish_for(&self, publisher: Publisher, order: Order) -> bool {
-        let mut reservation = self.publishes.reservation(&order.key.app, Party::Clients);
+        let mut reservation = self.publishes.reservation(&order.key().app, Party::Clients);
         if !reservation.try_grow(bytes_of(&order)) {
             return false;
         }
-        let (ticket, app) = (self.tickets(1), order.key.app.clone());
+        let (ticket, app) = (self.tickets(1), order.key().app.clone());
         let client = Caller::Client {
             publisher,
             app,
@@ -312,7 +307,7 @@ impl Handle {
 
 /// The memory of a publish. Ending the connections or the subscriptions of a user needs no room.
 fn bytes_of(order: &Order) -> usize {
-    match &order.action {
+    match order.action() {
         Action::Publish(content) if content.is_ending_order() => 0,
         Action::Publish(content) => content.bytes() - content.event.len() + ORDER_BYTES,
         Action::Command(CommandKind::Disconnect | CommandKind::Revoke(_)) => 0,

@@ -222,7 +222,8 @@ impl Shell {
                 return Ok(question.encode_shared(&shared.await?));
             }
             Ask::PresenceStats(authorization) => {
-                reply.presence_stats = Some(owners::presence_stats(context, authorization).await?)
+                reply.presence_stats =
+                    Some(owners::presence_stats(context, &question.app, authorization).await?)
             }
             _ => unreachable!("it is no read"),
         }

@@ -13,7 +13,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::any;
 pub use gateway_core::protocol::sse::*;
 use proto::app::App;
-use proto::channel::{Alphabet, ChannelKind, ChannelName};
+use proto::channel::{Alphabet, ChannelName};
 use proto::error::ErrorCode;
 use proto::position::Position;
 
@@ -22,7 +22,7 @@ use super::{Frontend, pusher};
 use crate::admission::Denial;
 use crate::connect::{Attempt, RefusalCause, event_source};
 use crate::context::Context;
-use crate::core::access::{Authorization, Caller, Principal, Proof, Subscribe, admits_streams};
+use crate::core::access::{Authorization, Caller, Principal, Proof, Subscribe, check_stream};
 use crate::core::admission::users::TOO_MANY;
 use crate::core::limits::Limiter;
 use crate::core::token::Grant;
@@ -90,9 +90,13 @@ async fn open(attempt: &Attempt, app: Option<&Arc<App>>) -> Result<Response, Pro
     let stream = stream_parameters(&request.uri, &request.headers, (&app.bounds, alphabet))
         .map_err(|(code, message)| Problem::new(code, message))?;
     let limits = &attempt.context.config.limits.connection;
-    if let Err(message) = check_count(stream.channels.len(), limits) {
+    if let Err(message) = check_count(app, stream.channels.len(), limits) {
         (attempt.context.metrics).count_limited(Limiter::Subscriptions, 1);
         return Err(Problem::new(ErrorCode::BadRequest, message));
+    }
+    if stream.counts && !app.subscription_count {
+        let why = "subscription_count is disabled for this app; see its setting subscription_count";
+        return Err(Problem::new(ErrorCode::BadRequest, why));
     }
     let grant = match bearer(&request.headers).or(stream.token.as_deref()) {
         Some(token) => Some(attempt.context.verify_token(app, token).await?),
@@ -114,6 +118,7 @@ async fn open(attempt: &Attempt, app: Option<&Arc<App>>) -> Result<Response, Pro
                 channels,
                 cursor: stream.cursor,
                 envelope: stream.envelope,
+                counts: stream.counts,
                 rewind: stream.rewind,
                 user,
                 valid_for: grant.map(|grant| grant.valid_for),
@@ -174,15 +179,9 @@ fn authorize(
                 .get_or_init(|| channel.clone().into());
             Problem::new(code, format!("{channel}: {why}"))
         };
-        if channel.kind() == ChannelKind::Presence && !is_signed {
-            let lacking = match grant.and_then(|grant| grant.user.as_ref()) {
-                _ if !admits_streams(app, &book.rules(&app.channel(channel.clone()))) => Some(
-                    "presence channels need a WebSocket connection, unless the app has listed_max",
-                ),
-                None => Some("a stream of a presence channel needs a token with a user"),
-                Some(_) => None,
-            };
-            lacking.map_or(Ok(()), |why| Err(refuse(ErrorCode::ForbiddenChannel, &why)))?;
+        if !is_signed {
+            let rules = book.rules(&app.channel(channel.clone()));
+            check_stream(app, &rules, grant).map_err(|rule| refuse(rule.code(), &rule))?;
         }
         let authorization = caller
             .require::<Subscribe>(channel)

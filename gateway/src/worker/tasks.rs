@@ -221,7 +221,7 @@ impl Worker {
                 }
                 Effect::Publish(publisher, mut order) => {
                     order.accepted_at = UnixTime::now();
-                    let app = order.key.app.clone();
+                    let app = order.key().app.clone();
                     if !self.mesh.publish_for(publisher.clone(), order) {
                         let outcome = ErrorCode::Overloaded.into();
                         self.metrics.conclude_publish(&app, &publisher, outcome);

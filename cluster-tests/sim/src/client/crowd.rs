@@ -34,12 +34,11 @@ pub fn owns(key: &ChannelKey) -> bool {
 
 /// The order with which their backend adds a message to a channel.
 pub fn publish(channel: u8, accepted_at: UnixTime) -> Order {
-    Order {
-        key: app().channel(name(channel).parse().expect("a valid name")),
-        action: Action::Publish(Content::new("story", "x".repeat(MESSAGE_BYTES))),
+    Order::unchecked(
+        app().channel(name(channel).parse().expect("a valid name")),
+        Action::Publish(Content::new("story", "x".repeat(MESSAGE_BYTES))),
         accepted_at,
-        idempotency: None,
-    }
+    )
 }
 
 fn name(channel: u8) -> String {

@@ -142,9 +142,8 @@ impl Subscription {
     fn receive(&mut self, position: Position, order: Order, trace: &mut Trace) {
         let (connection, channel) = (self.connection, self.channel);
         // The retained publication does not move the position.
-        let is_retained = channel == CACHE
-            && !self.rewinds
-            && self.position.is_none_or(|known| known == position);
+        let is_retained =
+            channel == CACHE && (self.position).map_or(!self.rewinds, |known| known == position);
         if !self.is_attached {
             let offset = Offset(position.offset.0 - u64::from(!is_retained));
             self.attach(

@@ -120,6 +120,7 @@ impl Visit {
                     rewind: self.rewinds.then_some(REWIND),
                     user: Some((channel_of(user).channel, issued_at)),
                     envelope: false,
+                    counts: false,
                     valid_for: Some(LIFE),
                 })
             }

@@ -116,18 +116,13 @@ impl Serving {
                 (visitor::channel_of(call.user), command)
             }
         };
-        Some(Order {
-            key,
-            action,
-            accepted_at: wall,
-            idempotency: None,
-        })
+        Some(Order::unchecked(key, action, wall))
     }
 
     /// The next message of a client of this worker, for the edge.
     pub(super) fn take_order(&mut self, worker: usize, trace: &mut Trace) -> Option<Input> {
         let mut order = self.workers[worker].orders.pop()?;
-        let Action::Publish(content) = &order.action else {
+        let Action::Publish(content) = order.action() else {
             unreachable!("no client causes {order:?}");
         };
         let (secret, _) =

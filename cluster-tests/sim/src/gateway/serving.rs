@@ -142,7 +142,7 @@ impl Serving {
                 self.requiring.extend(
                     trace
                         .rules
-                        .of(channel_of(&order.key))
+                        .of(channel_of(order.key()))
                         .requires_standby
                         .then_some(ticket),
                 );
@@ -150,7 +150,8 @@ impl Serving {
             }
             ClientInput::Clear(key) => {
                 self.clears.insert(ticket, channel_of(&key));
-                uplink::Order::command(key, CommandKind::ClearHistory)
+                let action = uplink::Action::Command(CommandKind::ClearHistory);
+                uplink::Order::unchecked(key, action, proto::time::UnixTime(0))
             }
             ClientInput::Revocable(input) => {
                 self.submit_revocable(now, (ticket, input), trace, out)?

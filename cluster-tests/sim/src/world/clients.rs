@@ -31,7 +31,7 @@ impl World {
             && let Program::Gateway(gateway) = &slot.program
             && gateway.serves()
         {
-            let (gateway, channel) = (gateway.number, workload::channel_of(&publish.key));
+            let (gateway, channel) = (gateway.number, workload::channel_of(publish.key()));
             self.trace.add(Fact::PublishRequested {
                 order: *order,
                 gateway,

@@ -133,7 +133,7 @@ const FRAMES: &[&str] = &[
 
 fn frames(bytes: &[u8]) {
     let (text, app) = (String::from_utf8_lossy(bytes), app());
-    let _ = (pusher::decode(&text), member::parse(&text, 64));
+    let _ = (pusher::decode(&text), member::parse(&text));
     let batch = event::parse_batch(bytes, &app).unwrap_or_default();
     for event in batch
         .into_iter()

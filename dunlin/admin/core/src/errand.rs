@@ -52,7 +52,8 @@ pub enum Errand {
     /// Closes the connections that an inquiry finds for a user. The reply is their number, or null at a
     /// gateway that lacks the app.
     Disconnect(AppId, std::sync::Arc<str>),
-    /// Checks a revocation without performing it. Since format 3, like the next.
+    /// Checks a revocation without performing it. The reply is `true` if the app has `members_are_users`.
+    /// Since format 3, like the next.
     CheckRevocation(UserChange),
     /// The reply is the user's [`Restrictions`](crate::revoking::Restrictions).
     Revoke(UserChange),

@@ -23,11 +23,17 @@ pub struct Restrictions {
     /// Tokens that were issued earlier are revoked. `None`: no such token could still be valid.
     pub issued_before: Option<u64>,
     pub blocked_until: Option<u64>,
+    /// Whether the user is blocked, but a client that has its id only as a member is admitted.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub members_can_return: bool,
 }
+
+/// What operators learn if [`Restrictions::members_can_return`].
+pub const MEMBERS_CAN_RETURN: &str = "A client that has this id only in the signature of a presence channel is disconnected, but can return. Stop signing for this user, or set members_are_users for the app.";
 
 impl UserChange {
     /// What the change would do.
-    pub fn plan(&self) -> Plan {
+    pub fn plan(&self, members_are_users: bool) -> Plan {
         let RevokeRequest {
             issued_before,
             block_s,
@@ -49,8 +55,14 @@ impl UserChange {
                 length(secs)
             ),
         };
-        let says = tokens.map(String::from).into_iter().chain([block]);
+        let members = (self.is_block() && !members_are_users).then(|| MEMBERS_CAN_RETURN.into());
+        let says = [tokens.map(String::from), Some(block), members];
+        let says = says.into_iter().flatten();
         Plan::of(Ok(says.collect()), self)
+    }
+
+    pub fn is_block(&self) -> bool {
+        self.request.block_s.is_some_and(|secs| secs > 0)
     }
 
     /// The verb for the journal.
@@ -65,10 +77,11 @@ impl UserChange {
 
 impl Restrictions {
     /// The parts of a standing that still have an effect.
-    pub fn of(standing: Standing, now: UnixTime) -> Self {
+    pub fn of(standing: Standing, members_are_users: bool, now: UnixTime) -> Self {
         Self {
             issued_before: (now.secs() < standing.tokens_end).then_some(standing.issued_before),
             blocked_until: standing.is_blocked(now).then_some(standing.blocked_until),
+            members_can_return: standing.is_blocked(now) && !members_are_users,
         }
     }
 
@@ -100,7 +113,8 @@ mod tests {
             tokens_end: 1_600,
             blocked_until: 1_300,
         };
-        let at = |secs| Restrictions::of(standing, UnixTime(secs * 1_000_000)).sentences(secs);
+        let at =
+            |secs| Restrictions::of(standing, true, UnixTime(secs * 1_000_000)).sentences(secs);
         assert_eq!(
             at(995),
             [

@@ -10,6 +10,7 @@ use admin_core::api::channels::{
 use admin_core::errand::{Reply, not_understood};
 use apps_core::edit::Refusal;
 use futures_util::{StreamExt, stream};
+use gateway::core::access::check_payload;
 use gateway::core::protocol::centrifuge::convert::client_info;
 use gateway::core::protocol::pusher::event::event_name;
 use gateway::core::uplink::{Action, Order};
@@ -255,21 +256,9 @@ impl<'a> Owners<'a> {
         }
         let event = event_name(Some(&event), &app.bounds)
             .map_err(|invalid| (400, format!("event {}", invalid.message)))?;
-        if data.len() > app.payload_bytes_max {
-            return Err((
-                400,
-                format!(
-                    "data: this app allows {} bytes (payload_bytes_max)",
-                    app.payload_bytes_max
-                ),
-            ));
-        }
-        Ok(Order {
-            key,
-            action: Action::Publish(Content::new(event, &*surrogates::literal(&data))),
-            accepted_at: UnixTime::now(),
-            idempotency: None,
-        })
+        check_payload(app.payload_bytes_max, data.len()).map_err(|rule| (400, rule.to_string()))?;
+        let action = Action::Publish(Content::new(event, &*surrogates::literal(&data)));
+        Ok(Order::unchecked(key, action, UnixTime::now()))
     }
 
     pub(crate) async fn publish(&self, event: TestEvent) -> Reply {

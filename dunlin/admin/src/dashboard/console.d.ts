@@ -66,6 +66,7 @@ interface ClientList {
 
 /** What is in force for a user of a revocable app, in seconds since 1970. */
 interface Restrictions {
+  members_can_return?: boolean;
   issued_before: number | null;
   blocked_until: number | null;
 }

@@ -4,6 +4,8 @@
 mod app;
 mod centrifugo;
 mod credentials;
+mod defaults;
+mod differences;
 pub mod dotenv;
 pub mod files;
 mod rules;
@@ -17,7 +19,7 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value, json};
 
 pub use app::from_row;
-pub use centrifugo::{Version, differences};
+pub use centrifugo::Version;
 use rules::Rule;
 use settings::Settings;
 
@@ -62,6 +64,12 @@ pub struct Import {
     pub notes: BTreeMap<String, (Verdict, String)>,
     /// What the user should check.
     pub warnings: Vec<String>,
+    /// The defaults of the old server that are written out, each with its meaning.
+    pub defaults: Vec<String>,
+    /// The lowest of the apps. It is applied with the defaults.
+    activity_timeout_s: Option<u64>,
+    /// Whether an app limits the messages of its clients, so that this limit must not be lifted.
+    limits_messages: bool,
     /// What behaves differently with these settings, although no key says so.
     pub differences: Vec<&'static str>,
 }

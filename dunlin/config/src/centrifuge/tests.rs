@@ -147,7 +147,7 @@ fn development_settings_keep_the_access_rules_of_other_protocols() {
     let (mut plain, mut dev) = (app(""), app(""));
     plain.centrifuge = None;
     dev.centrifuge = Some(Arc::new(
-        CentrifugeConfig::for_development().settings().unwrap(),
+        CentrifugeConfig::for_development().settings(false).unwrap(),
     ));
     for name in [
         "a",

@@ -228,15 +228,14 @@ impl Transport {
             }
             Self::Bus { publisher, app } => {
                 let channel = channels.first().context("a channel")?;
-                let order = Order {
-                    key: ChannelKey {
+                let order = Order::unchecked(
+                    ChannelKey {
                         app: app.clone(),
                         channel: channel.clone(),
                     },
-                    action: Action::Publish(Content::new("b", Arc::clone(data))),
-                    accepted_at: UnixTime::now(),
-                    idempotency: None,
-                };
+                    Action::Publish(Content::new("b", Arc::clone(data))),
+                    UnixTime::now(),
+                );
                 match publisher.publish(order).await {
                     Ok(accepted) => Ok(Outcome::Acked(Some(accepted.copies))),
                     Err(code) => {

@@ -354,15 +354,14 @@ impl Follower {
         let due = (now_ns() - began) / 1_000 * u64::from(rate) / 1_000_000;
         while *published < due {
             *published += 1;
-            let order = Order {
-                key: self.key.clone(),
-                action: Action::Publish(Content::new(
+            let order = Order::unchecked(
+                self.key.clone(),
+                Action::Publish(Content::new(
                     "b",
                     Payload::Filler.data(now_ns(), size as usize),
                 )),
-                accepted_at: UnixTime::now(),
-                idempotency: None,
-            };
+                UnixTime::now(),
+            );
             let ticket = Ticket(*published);
             edge.handle(Timestamp::now(), Input::Publish { ticket, order }, out);
         }

@@ -73,6 +73,12 @@ pub fn run(options: &Options) -> Result<(), Failure> {
         table.row([name, &verdict.as_str(), why]);
     }
     eprintln!("{table}");
+    if !import.defaults.is_empty() {
+        eprintln!(
+            "Written as in {server:?}:\n- {}\n",
+            import.defaults.join("\n- ")
+        );
+    }
     if !import.differences.is_empty() {
         eprintln!(
             "What differs from {server:?} with these settings:\n- {}\n",
@@ -83,7 +89,10 @@ pub fn run(options: &Options) -> Result<(), Failure> {
     if let Some(address) = import.config.get("metrics_listen") {
         eprintln!("Metrics will be served at {address} without a token. See metrics_listen.");
     }
-    let (text, _) = foreign::to_file(&import).map_err(invalid)?;
+    let (text, file) = foreign::to_file(&import).map_err(invalid)?;
+    for warning in file.warnings_of_keys() {
+        eprintln!("Warning: {warning}.");
+    }
     eprintln!("Next: dunlin server --config FILE --data DIR");
     print(&text)
 }

@@ -4,7 +4,8 @@ use proto::channel::{ChannelKey, ChannelKind, ChannelName};
 use proto::namespace::ClientHistory;
 use proto::rules::ChannelRules;
 
-use super::policy::{Namespace, Openness, check_length, has_members, plain_kind, require};
+use super::limits::check_length;
+use super::policy::{Namespace, Openness, has_members, plain_kind, require};
 use super::{Caller, Denial, Principal, Proof, Rule};
 use crate::token::Grant;
 
@@ -77,21 +78,36 @@ pub struct ReadHistory(());
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReadMembers(());
 
-/// Read the number of members, also where they are not listed.
+/// Read the number of members, also where they are not listed, or that of subscribers if the app counts them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CountMembers(());
 
 /// Send a client event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct SendEvent(());
+pub struct SendEvent(pub(super) Publish);
 
 /// Publish a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Publish(pub(super) ());
+pub struct Publish {
+    pub(super) bytes_max: usize,
+}
 
 /// Clear a history, or give orders to the connections of a user.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Manage(());
+pub struct Manage(pub(super) ());
+
+impl Publish {
+    /// Orders for sessions are no data of the app. Their routes limit them.
+    pub(super) const OF_SERVER: Self = Self {
+        bytes_max: usize::MAX,
+    };
+
+    fn of(caller: &Caller<'_>) -> Self {
+        Self {
+            bytes_max: caller.app.payload_bytes_max,
+        }
+    }
+}
 
 impl Subscribe {
     pub(super) const BY_SERVER: Self = Self {
@@ -148,7 +164,7 @@ impl Subscribe {
             may_recover: true,
             may_position: true,
             may_see_joins: has_members,
-            may_filter: false,
+            may_filter: true,
         };
         Ok(Self { choices, ..rights })
     }
@@ -253,7 +269,9 @@ impl Action for CountMembers {
     const WORDS: &str = ReadMembers::WORDS;
 
     fn allow(caller: &Caller<'_>, key: &ChannelKey) -> Result<Self, Denial> {
-        let has_number = |rules: &ChannelRules<'_>, is_on| is_on || rules.presence.is_some();
+        let counts_all = caller.is_plain() && caller.app.subscription_count;
+        let has_number =
+            |rules: &ChannelRules<'_>, is_on| is_on || rules.presence.is_some() || counts_all;
         ReadMembers::check(caller, key, has_number).map(Self)
     }
 }
@@ -263,7 +281,7 @@ impl ReadMembers {
     fn check(
         caller: &Caller<'_>,
         key: &ChannelKey,
-        is_available: fn(&ChannelRules<'_>, bool) -> bool,
+        is_available: impl Fn(&ChannelRules<'_>, bool) -> bool,
     ) -> Result<(), Denial> {
         let namespace = match caller.principal {
             Principal::Backend => return Ok(()),
@@ -297,7 +315,7 @@ impl Action for SendEvent {
         let is_named = caller.names(Grant::may_send_events, &key.channel);
         caller.check_client_events(&key.channel, is_named)?;
         caller.check_token_proxy(&key.channel)?;
-        Ok(Self(()))
+        Ok(Self(Publish::of(caller)))
     }
 }
 
@@ -338,7 +356,7 @@ impl Action for Publish {
                 caller.check_proxy(namespace)?;
             }
         }
-        Ok(Self(()))
+        Ok(Self::of(caller))
     }
 }
 
@@ -400,10 +418,11 @@ impl Caller<'_> {
         let basis = self.subscription.ok_or(Rule::NotSubscribed)?;
         // A signature includes events. An order of the server API only says what the user receives.
         let is_order = self.is_plain() && self.principal != Principal::Client;
-        require(
-            basis == Basis::Backend && !is_order || is_named,
-            Rule::MayNotSendEvents,
-        )
+        let lack = match self.grant.is_some_and(|grant| grant.has_invalid_events) {
+            true => Rule::InvalidEventsClaim,
+            false => Rule::MayNotSendEvents,
+        };
+        require(basis == Basis::Backend && !is_order || is_named, lack)
     }
 
     /// If a token is valid in Centrifuge too, the publish proxy holds on every way in. With a signature

@@ -3,17 +3,14 @@
 
 use std::sync::LazyLock;
 
+use proto::app::App;
 use proto::app::centrifuge::{Api, Options, Right, Settings, needs_token};
-use proto::app::{App, Bounds};
 use proto::channel::{ChannelKind, ChannelName};
 use proto::namespace::Presence;
 use proto::rules::ChannelRules;
 
 use super::{Denial, Rule};
-use crate::connection::Limits;
-
-/// Most subscriptions of a Centrifuge client, unless a setting says otherwise.
-const CHANNELS_MAX_DEFAULT: usize = 128;
+use crate::token::Grant;
 
 /// The options of a channel. That of a user has none.
 ///
@@ -43,8 +40,27 @@ pub fn has_members(rules: &ChannelRules<'_>, of_namespace: bool) -> bool {
 
 /// Whether an event stream with a user may follow a presence channel. It is only counted, so members must
 /// expect that: in a room of two it would listen unseen.
-pub fn admits_streams(app: &App, rules: &ChannelRules<'_>) -> bool {
+pub(crate) fn admits_streams(app: &App, rules: &ChannelRules<'_>) -> bool {
     rules.counts_members || app.bounds.listed_max.is_some()
+}
+
+/// Checks that an event stream may follow a channel. `grant`: its token.
+///
+/// # Errors
+/// It is a presence channel, and the stream cannot be counted there.
+pub fn check_stream(
+    app: &App,
+    rules: &ChannelRules<'_>,
+    grant: Option<&Grant>,
+) -> Result<(), Rule> {
+    if rules.presence.is_none() {
+        return Ok(());
+    }
+    require(admits_streams(app, rules), Rule::StreamsNotCounted)?;
+    require(
+        grant.is_some_and(|it| it.user.is_some()),
+        Rule::StreamNeedsUser,
+    )
 }
 
 /// Whether a client with the public key gets all of a channel, so that its credential need not be verified.
@@ -55,30 +71,6 @@ pub fn needs_no_credential(app: &App, channel: &ChannelName) -> bool {
 /// Whether the backend can list the channels of an app with their subscribers, whatever clients get.
 pub fn is_listed(app: &App) -> bool {
     app.centrifugo().is_some_and(|own| own.api != Api::Off)
-}
-
-/// Most subscriptions of a Centrifuge client.
-pub fn subscriptions_max(settings: &Settings, limits: &Limits) -> usize {
-    let default = CHANNELS_MAX_DEFAULT.min(limits.subscriptions_max as usize);
-    settings.channels_max.unwrap_or(default)
-}
-
-/// Checks the size of an info that other clients will receive.
-///
-/// # Errors
-/// It is too large.
-pub fn check_info(app: &App, bytes: usize) -> Result<(), Rule> {
-    let most = app.bounds.user_info_bytes_max;
-    require(bytes <= most, Rule::InfoTooLarge(most as u32))
-}
-
-/// Only a limit below the default binds, because Centrifuge has longer names.
-pub(super) fn check_length(app: &App, channel: &ChannelName) -> Result<(), Rule> {
-    let most = app.bounds.channel_bytes_max;
-    let fits = channel.as_str().len() <= most
-        || most == Bounds::default().channel_bytes_max
-        || channel.kind() == ChannelKind::User;
-    require(fits, Rule::NameTooLong(most as u16))
 }
 
 /// The kind of a channel in an app without `[apps.centrifuge]`. A name that only Centrifuge has, such as

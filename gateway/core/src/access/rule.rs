@@ -3,14 +3,32 @@
 use proto::channel::ChannelKind;
 use proto::error::ErrorCode;
 
+use super::Bound;
+use crate::limits::Limiter;
+use crate::token::Grant;
+
 /// Why a caller may not do something in a channel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "each variant has its text")]
 pub enum Rule {
-    #[error("this app limits channel names to {0} bytes (channel_bytes_max)")]
-    NameTooLong(u16),
+    #[error("{}", .0.describe(*.1))]
+    Exceeds(Bound, u16),
     #[error("the info has more than {0} bytes (user_info_bytes_max)")]
     InfoTooLarge(u32),
+    #[error("data has {bytes} bytes; this app allows {most} (payload_bytes_max)")]
+    PayloadTooLarge { bytes: u32, most: u32 },
+    #[error("a connection may have {0} subscriptions (subscriptions_max); unsubscribe from some")]
+    TooManySubscriptions(u32),
+    #[error("a connection may have {0} subscriptions (channels_max, or else subscriptions_max)")]
+    TooManyChannels(u32),
+    #[error("a connection may subscribe {0} times per second (subscribes_per_s); try again later")]
+    SubscribeRate(u32),
+    #[error("a client may publish {0} events per second (client_events_per_s)")]
+    EventRate(u32),
+    #[error("presence channels need a WebSocket connection, unless the app has listed_max")]
+    StreamsNotCounted,
+    #[error("a stream of a presence channel needs a token with a user")]
+    StreamNeedsUser,
     #[error("no entry of [[apps.centrifuge.namespaces]] has this channel")]
     UnknownNamespace,
     #[error("the name does not match the channel_regex of its namespace")]
@@ -39,6 +57,8 @@ pub enum Rule {
         "the token of this subscription may not send client events here; its claim client_events does not name the channel"
     )]
     MayNotSendEvents,
+    #[error("{}", Grant::INVALID_EVENTS)]
+    InvalidEventsClaim,
     #[error("the history of this channel needs a token that names it")]
     PastNeedsToken,
     #[error(
@@ -69,15 +89,29 @@ impl Rule {
     /// The code for HTTP, for the console and for status.
     pub fn code(self) -> ErrorCode {
         match self {
-            Self::NameTooLong(_)
+            Self::Exceeds(..)
             | Self::InfoTooLarge(_)
             | Self::UnknownNamespace
             | Self::NameNotAllowed
             | Self::UserChannelPast
             | Self::NoHistory
             | Self::NoMembers => ErrorCode::BadRequest,
+            Self::PayloadTooLarge { .. } => ErrorCode::TooLarge,
+            _ if self.limiter().is_some() => ErrorCode::RateLimited,
             Self::PastNeedsToken | Self::HistoryClosed => ErrorCode::ForbiddenHistory,
             _ => ErrorCode::ForbiddenChannel,
+        }
+    }
+
+    /// The limit of a connection that it stands for, in metrics.
+    pub fn limiter(self) -> Option<Limiter> {
+        match self {
+            Self::TooManySubscriptions(_) | Self::TooManyChannels(_) => {
+                Some(Limiter::Subscriptions)
+            }
+            Self::SubscribeRate(_) => Some(Limiter::Subscribe),
+            Self::EventRate(_) => Some(Limiter::ClientEvents),
+            _ => None,
         }
     }
 
@@ -85,10 +119,7 @@ impl Rule {
     pub fn is_about_name(self) -> bool {
         matches!(
             self,
-            Self::NameTooLong(_)
-                | Self::UnknownNamespace
-                | Self::NameNotAllowed
-                | Self::UserChannel
+            Self::Exceeds(..) | Self::UnknownNamespace | Self::NameNotAllowed | Self::UserChannel
         )
     }
 }

@@ -27,7 +27,33 @@ pub(crate) struct Start {
     pub(crate) withholds: bool,
 }
 
+/// The part of a channel that a subscriber has been given.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Span {
+    /// The position after which it has begun.
+    pub after: Position,
+    /// The position that it has reached.
+    pub until: Position,
+    /// Whether it is certain that it has been given nothing.
+    pub is_empty: bool,
+}
+
 impl Hub {
+    /// What a subscriber has been given. `None`: its subscription is not acknowledged.
+    pub(crate) fn span(&self, connection: ConnectionIndex, key: &ChannelKey) -> Option<Span> {
+        let (_, link) = self.link(connection, self.index(key)?)?;
+        let channel = &self.channels[link.channel.0 as usize];
+        let until = match link.list {
+            List::Subscribers => channel.position?,
+            List::Resuming => channel.resuming[link.slot as usize].cursor,
+        };
+        (link.from != NOWHERE).then_some(Span {
+            after: link.from,
+            until,
+            is_empty: link.from == until && !link.has_past,
+        })
+    }
+
     /// A subscription is acknowledged. Returns its position, unless it was acknowledged before.
     pub(crate) fn start(
         &mut self,

@@ -17,10 +17,11 @@ use proto::rules::{ChannelRules, RuleBook};
 use proto::time::Timestamp;
 
 use super::{Close, Encoded, Encoding, Note, Opaque, RequestId, SharedFrame};
-use crate::access::{Authorization, Caller, Principal, SendEvent, Subscribe};
+use crate::access::{self, Authorization, Caller, Principal, Rule, SendEvent, Subscribe};
 use crate::broadcast::Broadcast;
 use crate::connection::{Connection, Limits};
 use crate::history::Rewind;
+use crate::hub::Span;
 use crate::output::{Output, Sent, Write};
 use crate::protocol::RefusedRequest;
 use crate::websocket::Deflater;
@@ -32,8 +33,7 @@ pub struct Context<'a> {
     pub now: Timestamp,
     /// The id, the app and the rates of the client.
     pub connection: &'a mut Connection,
-    /// The limits of each connection.
-    pub limits: &'a Limits,
+    pub(crate) limits: &'a Limits,
     /// The subscriptions of the client. Those of this call are not among them yet.
     pub subscriptions: &'a dyn Subscriptions,
     pub(crate) activity_timeout: Duration,
@@ -80,6 +80,9 @@ pub trait Subscriptions {
 
     /// Whether one of them waits for its acknowledgement.
     fn is_pending(&self) -> bool;
+
+    /// How far one has come. `None`: it is not acknowledged.
+    fn span(&self, key: &ChannelKey) -> Option<Span>;
 }
 
 /// The times on which the timers of a session depend.
@@ -115,6 +118,11 @@ pub enum Action {
     Attend(Authorization<Subscribe>),
     /// Receive the joins and leaves of a subscribed channel from now on.
     Listen(ChannelName),
+    /// Pass each later step of a subscribed channel to [`Session::filter`](super::Session::filter), in
+    /// this form and with its position.
+    Filter(ChannelName, Encoding),
+    /// If the app has a time for that, end the connection unless it shows a token or a signature.
+    AwaitCredential,
     /// The client has proved to be the user of this channel. The channel is acknowledged as soon as the
     /// backend can reach the client, and its steps pass [`Session::filter`](super::Session::filter).
     Identify(ChannelName),
@@ -342,6 +350,14 @@ impl Context<'_> {
     /// The client for a decision about access, before its credentials are added.
     pub fn caller<'c>(&'c self, principal: Principal<'c>) -> Caller<'c> {
         Caller::new(self.connection.app(), self.book, principal)
+    }
+
+    /// Checks that the client may have this many subscriptions.
+    ///
+    /// # Errors
+    /// They are too many.
+    pub fn check_subscriptions(&self, principal: Principal<'_>, count: usize) -> Result<(), Rule> {
+        access::check_subscriptions(self.connection.app(), principal, self.limits, count)
     }
 
     /// Reserves bytes that the client has chosen, and that the session keeps. `false`: there is no room.

@@ -46,6 +46,10 @@ impl Subscriptions for Channels {
     fn is_pending(&self) -> bool {
         false
     }
+
+    fn span(&self, _: &ChannelKey) -> Option<crate::hub::Span> {
+        None
+    }
 }
 
 impl Harness {

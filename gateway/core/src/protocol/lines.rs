@@ -118,20 +118,15 @@ impl Session for LinesSession {
     }
 
     fn due(&self, activity: &Activity) -> Duration {
-        let ping = self.keepalive.due(activity.timeout, activity);
-        self.expires_at
-            .map_or(ping, |at| ping.min(at.since(activity.now)))
+        self.keepalive.due(activity.timeout, activity)
     }
 
     fn tick(&mut self, context: &mut Context<'_>) {
-        if self.expires_at.is_some_and(|at| context.now >= at) {
-            context.act(Action::Close(Close::new(
-                CloseReason::TokenExpired,
-                "the token has expired",
-            )));
-        } else {
-            self.keepalive.tick(context.activity().timeout, context);
-        }
+        self.keepalive.tick(context.activity().timeout, context);
+    }
+
+    fn expires_at(&self, _: Timestamp) -> Option<Timestamp> {
+        self.expires_at
     }
 
     fn farewell(&self, close: &Close) -> Farewell {
@@ -164,7 +159,11 @@ impl LinesSession {
             Some(("SUB", _)) if self.expires_at.is_none() => return Err("no token"),
             Some(("SUB", name)) => {
                 let channel = channel(name)?;
-                if context.subscriptions.count() >= context.limits.subscriptions_max as usize {
+                let count = context.subscriptions.count() + 1;
+                if context
+                    .check_subscriptions(Principal::Client, count)
+                    .is_err()
+                {
                     return Err("too many subscriptions");
                 } else if context.rules(&channel).has_roster() || context.is_subscribed(&channel) {
                     return Err("not available");

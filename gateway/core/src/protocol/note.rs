@@ -11,6 +11,8 @@ pub enum Note {
     Library(String),
     /// The client has sent something that is no request, and gets this message.
     Malformed(String),
+    /// The client has asked for something that is accepted, but does not do what it probably expects.
+    NoEffect(&'static str),
     /// The next unsubscribe of this channel is the server's decision, for this reason.
     Revocation(ChannelName, &'static str),
     /// The next unsubscribe of this channel tells the client of a gap, with this text.

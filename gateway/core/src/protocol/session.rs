@@ -83,8 +83,8 @@ pub trait Session: fmt::Debug + Send {
     /// Checks the timers. The call can come early, and up to a second late.
     fn tick(&mut self, context: &mut Context<'_>);
 
-    /// When the token expires with which the client has connected at `opened_at`. A client is not
-    /// moved shortly before, because the next gateway would refuse it.
+    /// When the access of a client that has connected at `opened_at` ends, unless it shows a new token.
+    /// The worker closes the connection then. It asks whenever it asks for [`due`](Self::due).
     fn expires_at(&self, _opened_at: Timestamp) -> Option<Timestamp> {
         None
     }
@@ -123,7 +123,8 @@ pub struct Profile {
     pub accepts_itself: bool,
     /// Whether commands above the message rate wait. If not, they are ignored.
     pub delays_commands: bool,
-    /// Whether a new subscriber of a cache channel is sent its retained publication.
+    /// Whether a new subscriber of a cache channel is sent its retained publication. For the clients of an
+    /// app from Centrifugo, `cache-` is an ordinary name.
     pub gets_cached: bool,
     /// Whether its app is part of the protocol, so that changes of the configured apps do not
     /// concern it.

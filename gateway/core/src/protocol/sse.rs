@@ -20,8 +20,10 @@ use std::borrow::Cow;
 use std::fmt::Write;
 use std::time::Duration;
 
+use proto::app::App;
 use proto::position::{Gap, Position};
 
+use crate::access::{Principal, Rule, check_subscriptions};
 use crate::connection::Limits;
 use crate::protocol::has_control;
 
@@ -58,16 +60,15 @@ const UNKNOWN: &str = "-";
 ///
 /// # Errors
 /// A message for the client, with the limit that binds.
-pub fn check_count(channels: usize, limits: &Limits) -> Result<(), String> {
-    let configured = limits.subscriptions_max as usize;
-    let (most, remedy) = match configured < CHANNELS_MAX {
-        true => (configured, " (subscriptions_max); name fewer"),
-        false => (CHANNELS_MAX, "; open another stream for the others"),
+pub fn check_count(app: &App, channels: usize, limits: &Limits) -> Result<(), String> {
+    let (most, remedy) = match check_subscriptions(app, Principal::Client, limits, channels) {
+        Err(Rule::TooManySubscriptions(most)) if (most as usize) < CHANNELS_MAX => {
+            (most as usize, " (subscriptions_max); name fewer")
+        }
+        _ if channels > CHANNELS_MAX => (CHANNELS_MAX, "; open another stream for the others"),
+        _ => return Ok(()),
     };
-    match channels > most {
-        true => Err(format!("a stream may have {most} channels{remedy}")),
-        false => Ok(()),
-    }
+    Err(format!("a stream may have {most} channels{remedy}"))
 }
 
 /// The first part of a block: event and data. Data with several lines becomes several fields.
@@ -223,7 +224,8 @@ mod tests {
 
     #[test]
     fn a_stream_of_too_many_channels_is_told_the_lower_limit() {
-        let check = |channels, most| check_count(channels, &Limits::new(most, 1, 1));
+        let app = crate::worker::tests::app();
+        let check = |channels, most| check_count(&app, channels, &Limits::new(most, 1, 1));
         assert_eq!((check(2, 2), check(64, 1_000)), (Ok(()), Ok(())));
         for (channels, most, told) in [(3, 2, "2"), (65, 2, "2"), (65, 1_000, "64")] {
             let message = check(channels, most).unwrap_err();

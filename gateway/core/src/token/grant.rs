@@ -39,6 +39,8 @@ pub struct Grant {
     pub is_of_issuer: bool,
     /// Whether it names a user whose id is not valid.
     pub has_invalid_user: bool,
+    /// Whether it has a claim `client_events` without an effect.
+    pub(crate) has_invalid_events: bool,
     subscribe: Vec<Pattern>,
     publish: Vec<Pattern>,
     client_events: Vec<Pattern>,
@@ -47,6 +49,8 @@ pub struct Grant {
 impl Grant {
     /// What operators learn about a token [with an invalid user](Self::has_invalid_user).
     pub const INVALID_USER: &str = "the token is accepted without its user, so the backend cannot disconnect or reach its clients; the id of a user has at most 128 bytes, and no control characters";
+
+    pub(crate) const INVALID_EVENTS: &str = "the token may send no client events, because its claim client_events is not a list of at most 64 patterns";
 
     /// Its memory, without the terms.
     pub(crate) fn bytes(&self) -> usize {
@@ -63,6 +67,7 @@ impl Grant {
             "the token is valid for more than 100 years; exp is in seconds, not in milliseconds";
         [
             self.has_invalid_user.then_some(Self::INVALID_USER),
+            self.has_invalid_events.then_some(Self::INVALID_EVENTS),
             lasts_for_ever.then_some(expiry),
         ]
         .into_iter()
@@ -214,6 +219,7 @@ impl Grant {
             terms: Some(Box::new(terms)),
             is_of_issuer: false,
             has_invalid_user: false,
+            has_invalid_events: false,
             subscribe: Vec::new(),
             publish: Vec::new(),
             client_events: Vec::new(),
@@ -253,6 +259,7 @@ impl Grant {
             terms: None,
             is_of_issuer: false,
             has_invalid_user,
+            has_invalid_events: false,
             subscribe: Vec::new(),
             publish: Vec::new(),
             client_events: Vec::new(),
@@ -272,8 +279,10 @@ impl Grant {
         self.subscribe.extend(patterns("subscribe")?);
         self.publish.extend(patterns("publish")?);
         // Tokens that use this name for something else stay valid, without this right.
-        self.client_events
-            .extend(patterns("client_events").into_iter().flatten());
+        match patterns("client_events") {
+            Ok(valid) => self.client_events.extend(valid),
+            Err(_) => self.has_invalid_events = true,
+        }
         Ok(())
     }
 }

@@ -111,7 +111,7 @@ impl Channels {
         } = subscription;
         clients.connection(index)?;
         if authorization.rights().basis != Basis::Settings && !authorization.key().is_internal() {
-            clients.observer.set_signed(index);
+            clients.set_signed(index);
         }
         let client = clients.get_mut(index)?;
         let open = client.open()?;
@@ -333,6 +333,17 @@ impl Channels {
             return clients.queue(index, Task::Forbid(key.clone(), position));
         }
         self.acknowledge(clients, index, key, shown, None);
+        self.send_kept(clients, index, key, position);
+    }
+
+    /// In a cache channel, sends the retained publication to a subscriber that begins at this position.
+    pub(super) fn send_kept<S: io::Write>(
+        &mut self,
+        clients: &mut Clients<S>,
+        index: ConnectionIndex,
+        key: &ChannelKey,
+        position: Position,
+    ) {
         if self.rules(key).is_cache {
             let kept = self.hub.kept(key, clients.now);
             self.send_cached(clients, index, key, position, kept.as_deref());

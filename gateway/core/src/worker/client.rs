@@ -1,14 +1,12 @@
 //! One client: its socket, its session, and what waits to be written.
 
-use std::time::Duration;
-
 use proto::time::Timestamp;
 
 use super::GuardedSession;
 use super::account::Account;
 use crate::connection::Connection;
 use crate::output::Output;
-use crate::protocol::{Activity, Progress, Transport};
+use crate::protocol::{Progress, Transport};
 use crate::websocket::WebSocket;
 use crate::wheel::Second;
 
@@ -98,15 +96,6 @@ impl<S> Client<S> {
             Stage::Open(open) => Some(open),
             Stage::Closing { .. } => None,
         }
-    }
-
-    /// The time until its session needs a tick.
-    pub(super) fn session_due(&self, timeout: Duration, now: Timestamp) -> Option<Duration> {
-        let open = self.open()?;
-        Some(
-            open.session
-                .due(&Activity::of(&open.connection, &self.output, timeout, now)),
-        )
     }
 }
 

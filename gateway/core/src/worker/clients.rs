@@ -32,6 +32,7 @@ use crate::workers::{ConnectionIndex, WORKERS_MAX, WorkerId};
 mod accounting;
 mod apps;
 mod closing;
+mod deadlines;
 mod identifying;
 mod memory;
 mod observing;
@@ -39,6 +40,8 @@ mod sessions;
 mod turns;
 
 pub(super) use closing::{CLIENT_CLOSED, SHUTDOWN};
+use deadlines::Deadlines;
+pub(super) use identifying::Caller;
 use identifying::Users;
 use memory::Sizes;
 pub(super) use observing::Ending;
@@ -70,6 +73,7 @@ pub(super) struct Clients<S> {
     dirty: Vec<ConnectionIndex>,
     turns: Turns,
     users: Users,
+    deadlines: Deadlines,
     tasks: VecDeque<(ConnectionIndex, Task)>,
     /// Reused for each call of a session.
     actions: Vec<Action>,
@@ -84,6 +88,7 @@ pub(super) enum Task {
     Enter(ChannelName, User, Promotion),
     Attend(ChannelName),
     Listen(ChannelName),
+    Filter(ChannelName, Encoding),
     Identify(ChannelName),
     /// With whether the client is going to subscribe again.
     Unsubscribe(ChannelName, bool),
@@ -141,6 +146,7 @@ impl<S: io::Write> Clients<S> {
             dirty: Vec::new(),
             turns: Turns::among(1),
             users: Users::default(),
+            deadlines: Deadlines::default(),
             tasks: VecDeque::new(),
             actions: Vec::new(),
             panics: PanicWatch::default(),

@@ -14,6 +14,7 @@ use proto::time::Timestamp;
 
 use super::channels::Channels;
 use super::client::OpenClient;
+use super::clients::Caller;
 use super::clients::{Clients, Ending};
 use super::{Count, Transport, Worker};
 use crate::hub::Start;
@@ -84,7 +85,7 @@ impl<S: io::Write> Worker<S> {
             return (Vec::new(), 0);
         };
         let mut all = hub.connections_in(channel).filter(|index| {
-            !wanted.are_unidentified || self.clients.observer.identity(*index).users.is_empty()
+            !wanted.are_unidentified || self.clients.users_of(*index, Caller::Operator).is_empty()
         });
         let selection = Selection::Of(Subject::All, Some(wanted.key.clone()));
         let first = all.by_ref().take(wanted.most);
@@ -137,7 +138,7 @@ impl<S: io::Write> Worker<S> {
             },
             library: identity.library.clone(),
             address: identity.address,
-            users: identity.users.to_vec(),
+            users: identity.shown_users(),
             opened_at: 0,
             age_ms: clients.now.since(open.connection.opened_at()).as_millis() as u64,
             queued_bytes: client.output.outbox.bytes() as u64,

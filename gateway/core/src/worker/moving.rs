@@ -74,10 +74,9 @@ impl MoveOrder {
         opened_at < self.connected_before
             && !client.output.is_blocked()
             && !client.output.is_held()
-            && open
-                .session
-                .expires_at(opened_at)
-                .is_none_or(|at| at.since(now) > MARGIN)
+            // The next gateway would refuse an expired token, and such a client gives up then.
+            && (open.session.profile().retries_after_refusal
+                || (open.session.expires_at(opened_at)).is_none_or(|at| at.since(now) > MARGIN))
             && self.readmits(open.connection.app())
     }
 

@@ -439,7 +439,7 @@ impl Welcome {
             },
         );
         let rules = delivery.channels.rules(key);
-        let is_cache = rules.is_cache && !matches!(past, Past::Rewound(_));
+        let is_cache = rules.is_cache && recovered != Some(true);
         if let Some(client) = delivery
             .clients
             .get_mut(index)

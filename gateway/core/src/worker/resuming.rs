@@ -250,6 +250,11 @@ impl<S: io::Write> Delivery<'_, S> {
                 subscriber.cursor,
                 &broadcast[0],
             );
+            // A client that cannot resume begins like a new one.
+            if !subscriber.told {
+                let index = subscriber.recipient.connection;
+                (self.channels).send_kept(self.clients, index, key, gap.latest);
+            }
         }
         self.clients
             .count(Count::Delivered(key.app.clone(), counts));

@@ -20,10 +20,12 @@ use crate::workers::Workers;
 mod accounts;
 mod compression;
 mod crowd;
+mod deadlines;
 mod event_streams;
 mod evidence;
 mod memory;
 mod moving;
+mod orders;
 mod panics;
 mod readers;
 mod rules;
@@ -155,6 +157,7 @@ impl Bench {
             rewind: None,
             user: None,
             envelope: false,
+            counts: false,
             valid_for,
         };
         self.admit(app, sse::session(request))

@@ -80,7 +80,7 @@ impl Timers {
                     .as_ref()
                     .and_then(|account| account.due(clients.now));
                 let timers = [
-                    client.session_due(clients.config.activity_timeout, clients.now),
+                    clients.session_due(index),
                     open.pending_since
                         .map(|since| until(since, PENDING_PATIENCE)),
                     is_waiting.then_some(SLOW_CHECK),
@@ -98,10 +98,7 @@ impl Timers {
         clients: &mut Clients<S>,
         index: ConnectionIndex,
     ) {
-        let (timeout, now) = (clients.config.activity_timeout, clients.now);
-        let after = clients
-            .get(index)
-            .and_then(|client| client.session_due(timeout, now));
+        let after = clients.session_due(index);
         self.plan(clients, index, after);
     }
 
@@ -148,6 +145,7 @@ fn check<S: io::Write>(clients: &mut Clients<S>, hub: &Hub, index: ConnectionInd
     {
         open.connection.heard(now);
     }
+    clients.check_deadlines(index);
     clients.call(hub, index, |session, context| session.tick(context));
     check_pending(clients, hub, index);
 }

@@ -10,7 +10,7 @@ use proto::channel::ChannelName;
 use proto::console::Subject;
 
 use super::channels::Channels;
-use super::clients::Clients;
+use super::clients::{Caller, Clients};
 use super::delivery::Delivery;
 use crate::access::Authorization;
 use crate::broadcast::Broadcast;
@@ -49,10 +49,10 @@ pub(super) fn before_join<S: io::Write>(
         if channels.hub.has(index, key) {
             channels.unsubscribe(clients, index, key);
         }
-    } else if clients
-        .connection(index)
-        .is_some_and(|connection| connection.app().members_are_users)
+    } else if (clients.users_of(index, Caller::Backend).iter()).any(|id| **id == *member)
         && let Ok(channel) = ChannelName::of_user(member)
+        && let Some(connection) = clients.connection(index)
+        && !channels.hub.has(index, &connection.key(channel.clone()))
     {
         follow(clients, channels, index, channel);
     }

@@ -169,6 +169,7 @@ mod tests {
 
             user: None,
             envelope: false,
+            counts: false,
             valid_for: None,
         };
         let (_, socket) = bench.admit(app(), sse::session(request));

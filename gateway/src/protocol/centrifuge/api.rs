@@ -210,9 +210,9 @@ impl Api {
 
     /// Performs all commands, also after an error.
     async fn batch(self, body: RequestBody) -> Result<Response, Problem> {
-        let bytes = body.text().len();
+        let (bytes, app) = (body.text().len(), Arc::clone(&self.app));
         let read = move || {
-            Batch::parse(utf8(&body)?)
+            Batch::parse(utf8(&body)?, &app)
                 .map(|batch| (batch, body.into_reservation()))
                 .map_err(|why| bad(error::BAD_REQUEST.because(why).message))
         };
@@ -343,7 +343,7 @@ impl Api {
                 .map(|_| "{}".into())?,
             Call::Revoke(user, request) => {
                 let change = request.check(app, UnixTime::now())?;
-                Box::pin(context.mesh.revoke(user.key().clone(), change)).await?;
+                Box::pin(context.mesh.revoke(user, change)).await?;
                 "{}".into()
             }
             _ if !has_reader => "{}".into(),
@@ -398,7 +398,7 @@ impl Api {
                     .await
             }
             Call::PresenceStats(authorization) => {
-                text(&owners::presence_stats(context, &authorization).await?).into()
+                text(&owners::presence_stats(context, app, &authorization).await?).into()
             }
             _ => text(&self.info()).into(),
         })

@@ -169,6 +169,7 @@ fn opening(
         has_ping_frames: matches!(form, Form::WebSocket | Form::WebSocketProtobuf)
             && parameter(&request.uri, "cf_ws_frame_ping_pong")
                 .is_some_and(|value| value == "true"),
+        is_ordinary: app.is_ordinary(),
         at: UnixTime::now(),
         ..Opening::default()
     };

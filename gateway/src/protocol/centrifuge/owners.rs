@@ -26,7 +26,6 @@ use crate::context::Context;
 use crate::core::access::{Authorization, CountMembers, ReadHistory, ReadMembers, Subscribe};
 use crate::core::idempotency::Key;
 use crate::core::limits::Limiter;
-use crate::core::uplink::Order;
 use crate::core::work::Party;
 use crate::listing::{self, QUERIES_MAX};
 use crate::members::{List, Unanswered};
@@ -66,25 +65,28 @@ pub(super) async fn publish(
     counted: Option<&Arc<PublishCount>>,
 ) -> Vec<Result<Position, Refusal>> {
     let accepted_at = UnixTime::now();
-    let order = |Message {
-                     authorization,
-                     content,
-                     idempotency_key,
-                 }| Order {
+    let (mut orders, mut refused) = (Vec::new(), Vec::new());
+    for (at, message) in all.into_iter().enumerate() {
         // A repetition gets the first result, even with other data.
-        idempotency: Key::any(&idempotency_key)
-            .map(|own| own.in_channel(authorization.key(), Digest(0))),
-        ..authorization.order(content, accepted_at)
-    };
-    let orders = Vec::from_iter(all.into_iter().map(order));
+        let key = Key::any(&message.idempotency_key)
+            .map(|own| own.in_channel(message.authorization.key(), Digest(0)));
+        match message.authorization.order(message.content, accepted_at) {
+            Ok(order) => orders.push(order.with_idempotency(key)),
+            Err(rule) => refused.push((at, rule)),
+        }
+    }
     let count = orders.len();
-    match context.mesh.publish_all(party, orders, counted).await {
+    let mut results = match context.mesh.publish_all(party, orders, counted).await {
         Ok(results) => results
             .into_iter()
             .map(|result| Ok(result?.position))
             .collect(),
         Err(no_room) => vec![Err(no_room.into()); count],
+    };
+    for (at, rule) in refused {
+        results.insert(at, Err(rule.into()));
     }
+    results
 }
 
 /// Reads at most `most` messages, page by page. Those that are no longer kept are skipped.
@@ -238,12 +240,20 @@ fn presence_of(list: &List, members: Vec<Member>) -> PresenceResult {
     PresenceResult { presence }
 }
 
+/// A channel without members has only the number of its subscribers.
 pub(super) async fn presence_stats(
     context: &Context,
+    app: &App,
     authorization: &Authorization<CountMembers>,
 ) -> Result<PresenceStatsResult, Refusal> {
     let (key, members) = (authorization.key(), &context.members);
     let presence = context.book().rules(key).presence;
+    if presence.is_none() && app.centrifugo().is_none() {
+        return Ok(PresenceStatsResult {
+            num_clients: members.counts(key).await?.subscribers,
+            num_users: 0,
+        });
+    }
     let (counts, listed) = tokio::try_join!(members.counts(key), members.connections(key))?;
     let num_users = counts.user_count(presence);
     let num_clients = match presence {

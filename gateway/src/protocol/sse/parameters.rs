@@ -18,6 +18,7 @@ pub(super) struct Stream {
     /// For each channel the position from which the client resumes.
     pub(super) cursor: Vec<Option<Position>>,
     pub(super) envelope: bool,
+    pub(super) counts: bool,
     pub(super) rewind: Option<Rewind>,
     /// The token in the query. A token in the header takes precedence.
     pub(super) token: Option<String>,
@@ -62,7 +63,7 @@ fn newest_cursor(ids: &[Cow<'_, str>], channels: usize) -> Result<Vec<Option<Pos
     })
 }
 
-/// `channel` (one to 64 times), `envelope`, `last_event_id`, `rewind`, `token`.
+/// `channel` (one to 64 times), `envelope`, `last_event_id`, `rewind`, `subscription_count`, `token`.
 pub(super) fn stream_parameters(
     uri: &Uri,
     headers: &HeaderMap,
@@ -71,8 +72,13 @@ pub(super) fn stream_parameters(
     let bad = |message: String| (ErrorCode::BadRequest, message);
     let mut last_event_ids: Vec<Cow<'_, str>> = Vec::new();
     let mut channels: Vec<ChannelName> = Vec::new();
-    let (mut envelope, mut rewind, mut token) = (false, None, None);
+    let (mut envelope, mut counts, mut rewind, mut token) = (false, false, None, None);
     for (name, value) in form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes()) {
+        let flag = || {
+            value
+                .parse()
+                .map_err(|_| bad(format!("{name} must be true or false")))
+        };
         match &*name {
             "channel" => {
                 let channel = bounds
@@ -80,13 +86,8 @@ pub(super) fn stream_parameters(
                     .map_err(|error| bad(format!("channel {value:?}: {error}")))?;
                 channels.push(channel);
             }
-            "envelope" => {
-                envelope = match &*value {
-                    "true" => true,
-                    "false" => false,
-                    _ => return Err(bad("envelope must be true or false".into())),
-                };
-            }
+            "envelope" => envelope = flag()?,
+            "subscription_count" => counts = flag()?,
             // For clients that cannot set a header.
             name if is_last_event_id(name) => last_event_ids.push(value),
             "rewind" => rewind = Some(value.parse().map_err(|error| bad(format!("{error}")))?),
@@ -108,6 +109,7 @@ pub(super) fn stream_parameters(
         channels,
         cursor,
         envelope,
+        counts,
         rewind,
         token,
     })

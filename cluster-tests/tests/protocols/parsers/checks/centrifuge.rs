@@ -256,7 +256,7 @@ pub(super) fn bodies(bytes: &[u8]) {
     let (body, app) = (String::from_utf8_lossy(bytes), app());
     let (book, batch) = (
         Default::default(),
-        api::Batch::parse(&body).unwrap_or_default(),
+        api::Batch::parse(&body, &app).unwrap_or_default(),
     );
     let caller = Caller::new(&app, &book, Principal::ApiKey);
     let calls = METHODS.split(' ').map(|method| (method.to_owned(), &*body));

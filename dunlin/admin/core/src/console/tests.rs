@@ -318,6 +318,7 @@ fn a_client_that_could_not_resume_is_not_advised_to() {
 
     let mut banned = case(None, vec![closed]);
     banned.survey.replies[0].1.restrictions = Some(crate::revoking::Restrictions {
+        members_can_return: false,
         issued_before: None,
         blocked_until: Some(AT / 1_000 + 60),
     });

@@ -145,8 +145,10 @@ function whereabouts({ connections, unanswered }) {
 }
 
 /** @param {Restrictions} restrictions */
-const restricted = ({ issued_before, blocked_until }) => [
+const restricted = ({ issued_before, blocked_until, members_can_return }) => [
   blocked_until !== null && h("p.bad", {}, `Blocked until ${time(blocked_until * 1_000)}.`),
+  members_can_return &&
+    h("p", {}, "A client that has this id only as a member can return, because the app lacks members_are_users."),
   issued_before !== null && h("p", {}, `Tokens issued before ${time(issued_before * 1_000)} are revoked.`),
 ];
 

@@ -88,7 +88,14 @@ fn explain(server: Server, field: &str) -> Option<(Verdict, &'static str)> {
         }
         "enablewatchlistevents" => (NotNeeded, "watchlists always work"),
         "maxmessagesize" => (Different, "messages of clients have up to 64 KiB"),
-        "pinginterval" | "activitytimeout" => (Different, "activity_timeout_s applies to all apps"),
+        "activitytimeout" => (
+            Different,
+            "activity_timeout_s applies to all apps; `dunlin import` writes the lowest",
+        ),
+        "pinginterval" => (
+            Different,
+            "the server pings a client that is silent for activity_timeout_s",
+        ),
         _ if server == Server::Sockudo && starts(&["maxbackend", "maxread"]) => {
             (NotNeeded, "it has no effect in Sockudo")
         }
@@ -131,6 +138,13 @@ pub(super) fn convert(
     if is_reverb {
         app["members_are_users"] = true.into();
     }
+    let stated = |field: &str| fields.get(field).map(|(_, value)| text(value));
+    let timeout = stated("activitytimeout").and_then(|secs| secs.parse().ok());
+    let timeouts = [import.activity_timeout_s, timeout.filter(|secs| *secs > 0)];
+    import.activity_timeout_s = timeouts.into_iter().flatten().min();
+    import.limits_messages |= stated("ratelimitingenabled")
+        .is_some_and(|it| boolean(&it) == Some(true))
+        || stated("messageratelimit").is_some_and(|it| it != "0");
     for (field, (name, value)) in fields {
         if let Some((verdict, why)) = explain(server, field) {
             import.note(name, verdict, why);

@@ -5,7 +5,6 @@
 
 mod channels;
 mod clients;
-pub mod differences;
 mod explanations;
 mod lookup;
 mod proxies;
@@ -91,7 +90,6 @@ fn convert(settings: &Settings, version: Version) -> Lookup {
         put(&mut app, to, old.count(key, to, 1..=COUNT_MAX));
     }
     config.extend(table(json!({ "apps": [app], "namespaces": histories })));
-    old.import.differences = differences::of(&config.clone().into());
     old.import.config = config;
     old.explain("", explanations::OF_SERVER);
     old

@@ -94,6 +94,7 @@ impl Server {
             warnings.collect::<String>() + &why
         })?;
         import.warnings.splice(..0, settings.warnings);
+        import.add_defaults(self);
         Ok(import)
     }
 }

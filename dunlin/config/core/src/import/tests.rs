@@ -124,3 +124,87 @@ fn no_default_replaces_a_missing_or_invalid_value() {
         );
     }
 }
+
+fn of_env_file(server: Server, more: &str) -> Import {
+    let app = ["id", "key", "secret"].map(|field| format!("{}=x\n", server.variable_of(field)));
+    let sources = files::Sources {
+        files: vec![files::File {
+            path: ".env".into(),
+            text: app.concat() + more,
+        }],
+        ..Default::default()
+    };
+    server.import_files(&sources, &|_| Ok(None)).unwrap()
+}
+
+#[test]
+fn only_the_import_writes_the_defaults_of_the_old_server_and_it_lists_each() {
+    for (server, timeout) in [
+        (Server::Reverb, json!(30)),
+        (Server::Soketi, json!(30)),
+        (Server::Sockudo, Value::Null),
+    ] {
+        let import = of_env_file(server, "");
+        let config = Value::from(import.config);
+        assert_eq!(config["activity_timeout_s"], timeout);
+        assert_eq!(config["apps"][0]["subscription_count"], true);
+        let limits = config["limits"].as_object().unwrap();
+        assert!(limits["messages_per_s"].as_u64() > Some(1_000_000));
+        for key in limits.keys() {
+            assert!(
+                import.defaults.iter().any(|line| line.contains(key)),
+                "{key}"
+            );
+        }
+
+        let variables = ["id", "key", "secret"].map(|it| (server.variable_of(it), "x".into()));
+        let own = Value::from(
+            server
+                .import(&Value::Null, &variables.into())
+                .unwrap()
+                .config,
+        );
+        let written = [
+            &own["activity_timeout_s"],
+            &own["limits"],
+            &own["apps"][0]["subscription_count"],
+        ];
+        assert_eq!(written, [&Value::Null; 3]);
+    }
+}
+
+#[test]
+fn a_stated_setting_replaces_the_default_of_the_old_server() {
+    let stated = "REVERB_APP_ACTIVITY_TIMEOUT=45\nREVERB_APP_RATE_LIMITING_ENABLED=true";
+    let config = Value::from(of_env_file(Server::Reverb, stated).config);
+    assert_eq!(config["activity_timeout_s"], 45);
+    assert_eq!(config["limits"]["messages_per_s"], Value::Null);
+}
+
+#[test]
+fn the_manual_has_each_difference_that_the_import_prints() {
+    let links = regex::Regex::new(r"[`\[]|\]\([^)]*\)").unwrap();
+    let common = include_str!("../../../../../docs/migrate/README.md");
+    for (server, page) in [
+        (
+            Server::Reverb,
+            include_str!("../../../../../docs/migrate/reverb.md"),
+        ),
+        (
+            Server::Sockudo,
+            include_str!("../../../../../docs/migrate/sockudo.md"),
+        ),
+        (
+            Server::Soketi,
+            include_str!("../../../../../docs/migrate/soketi.md"),
+        ),
+    ] {
+        let manual = links.replace_all(&[common, page].concat(), "").into_owned();
+        let config = json!({ "client_events": true, "webhooks": [], "apps_database": "" });
+        let all = differences::of(server, &config);
+        assert!(all.len() > 5);
+        for text in all {
+            assert!(manual.contains(text), "{server:?}: {text}");
+        }
+    }
+}

@@ -1,10 +1,12 @@
 //! `dunlin revoke`: revokes the tokens of a user, and blocks or unblocks it.
 
+use admin_core::api::console::Unanswered;
 use admin_core::revoking::Restrictions;
 use clap::Args;
 use dunlin_config::exit::Failure;
 use dunlin_config::values;
 use proto::standing::SECS_MAX;
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::{AdminTarget, AppChoice, show, text};
@@ -13,7 +15,7 @@ use super::{AdminTarget, AppChoice, show, text};
 pub struct Options {
     /// Id of the user, as in its tokens.
     user: String,
-    /// Also refuse the user's new tokens and sign-ins for this time, such as 10m or 24h. At most 30 days.
+    /// Also close all connections of the user, and refuse its new tokens and sign-ins for this time, such as 10m or 24h. At most 30 days.
     #[arg(long, value_name = "TIME", value_parser = length_of_block)]
     block: Option<u64>,
     /// End a block, and revoke nothing. Tokens that are revoked stay so.
@@ -23,6 +25,14 @@ pub struct Options {
     app: AppChoice,
     #[command(flatten)]
     at: AdminTarget,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Done {
+    #[serde(flatten)]
+    restrictions: Restrictions,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    unanswered: Vec<Unanswered>,
 }
 
 fn length_of_block(text: &str) -> Result<u64, String> {
@@ -40,7 +50,9 @@ pub fn run(options: &Options) -> Result<(), Failure> {
         false => (None, options.block),
     };
     let body = json!({ "app": app.id(at), "user": user, "issued_before": issued_before, "block_s": block_s });
-    let done: Restrictions =
-        at.parse_answer(&at.submit("/admin/users/revoke", &body)?.to_string())?;
-    show(at, &done, |done| text::restrictions(*done))
+    let done: Done = at.parse_answer(&at.submit("/admin/users/revoke", &body)?.to_string())?;
+    for Unanswered { name, why } in &done.unanswered {
+        eprintln!("dunlin: gateway {name} may still have members with this id: {why}");
+    }
+    show(at, &done, |done| text::restrictions(done.restrictions))
 }

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use admin_core::api::console::{Connection, Event, Subscription, Unanswered};
 use admin_core::api::inspect::rfc3339;
 use admin_core::errand::MissingPeer;
-use admin_core::revoking::Restrictions;
+use admin_core::revoking::{MEMBERS_CAN_RETURN, Restrictions};
 use admin_core::words::length;
 use proto::time::UnixTime;
 use serde::Serialize;
@@ -42,12 +42,16 @@ pub(super) fn restrictions(restrictions: Restrictions) -> String {
         Some(until) => format!("blocked until {}", at(until)),
         None => "not blocked".into(),
     };
+    let members = match restrictions.members_can_return {
+        true => format!("{MEMBERS_CAN_RETURN}\n"),
+        false => String::new(),
+    };
     match restrictions.issued_before {
         Some(before) => format!(
-            "{blocked}; tokens issued before {} are revoked\n",
+            "{blocked}; tokens issued before {} are revoked\n{members}",
             at(before)
         ),
-        None => format!("{blocked}; no token is revoked\n"),
+        None => format!("{blocked}; no token is revoked\n{members}"),
     }
 }
 

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use proto::app::{App, Bounds};
+use proto::app::App;
 use proto::channel::ChannelName;
 use proto::content::Content;
 use proto::standing::{self, RevokeRequest};
@@ -16,7 +16,7 @@ use super::codes::error;
 use super::messages::{ChannelRequest, HistoryRequest, nullable};
 use super::orders::Target;
 use super::{Order, Refusal, Terms, convert, refusal};
-use crate::access;
+use crate::access::{self, Bound, check_lowered};
 use crate::access::{Authorization, Caller, CountMembers, Manage, ReadHistory, ReadMembers};
 
 /// Most bytes of a request that goes to the connections of a user.
@@ -153,8 +153,8 @@ impl Batch {
     /// Reads a batch, but not yet its commands.
     ///
     /// # Errors
-    /// The body is no batch.
-    pub fn parse(body: &str) -> Result<Self, String> {
+    /// The body is no batch, or has too many publications for the app.
+    pub fn parse(body: &str, app: &App) -> Result<Self, String> {
         #[derive(Deserialize)]
         struct Fields<'a> {
             #[serde(default, borrow)]
@@ -171,10 +171,14 @@ impl Batch {
         let is_parallel = fields
             .parallel
             .is_some_and(|parallel| parallel.get() == "true");
-        Ok(Self {
+        let batch = Self {
             list: list.into(),
             is_parallel,
-        })
+        };
+        let publishes = |(method, _): &(String, _)| method == "publish" || method == "broadcast";
+        let events = || batch.commands().filter(publishes).count();
+        check_lowered(app, Bound::BatchEvents, events).map_err(|rule| rule.to_string())?;
+        Ok(batch)
     }
 
     /// The method and the parameters of each command.
@@ -344,23 +348,17 @@ fn broadcast(body: &str, app: &App) -> Result<Broadcast, Invalid> {
         parse::<Terms>(&with_list(&blanks)).err().unwrap_or(invalid)
     })?;
     let content = convert::content(app, terms.data(), &terms, None)?;
-    // Only a limit below the default binds, because Centrifugo has none.
-    let most = Some(app.bounds.event_channels_max)
-        .filter(|most| *most < Bounds::default().event_channels_max);
-    let why = match (elements(channels).next(), most) {
-        (None, _) => "channels: name at least one".into(),
-        (_, Some(most)) if elements(channels).nth(most).is_some() => {
-            format!("channels: this app allows {most} (event_channels_max)")
-        }
-        _ => {
-            return Ok(Broadcast {
-                channels: channels.into(),
-                content,
-                idempotency_key: terms.idempotency_key,
-            });
-        }
-    };
-    Err(error::BAD_REQUEST.because(why).into())
+    if elements(channels).next().is_none() {
+        return Err(error::BAD_REQUEST
+            .because("channels: name at least one")
+            .into());
+    }
+    check_lowered(app, Bound::EventChannels, || elements(channels).count())?;
+    Ok(Broadcast {
+        channels: channels.into(),
+        content,
+        idempotency_key: terms.idempotency_key,
+    })
 }
 
 fn order(method: &str, body: &str, caller: Caller<'_>) -> Result<Call, Invalid> {

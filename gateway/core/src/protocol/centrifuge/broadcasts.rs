@@ -45,6 +45,7 @@ struct Pushes {
     frames: [OnceLock<Option<SharedFrame>>; Form::COUNT],
     /// For replies: in JSON, and in Protobuf.
     publications: [OnceLock<Option<Publication>>; 2],
+    cached: OnceLock<Box<[OnceLock<Option<SharedFrame>>; Form::COUNT]>>,
 }
 
 /// Whether a subscriber's position ends with this step, so that it must subscribe again.
@@ -59,6 +60,17 @@ pub(super) fn frame(broadcast: &Broadcast, form: Form) -> Option<&SharedFrame> {
     pushes(broadcast)?.frames[form as usize]
         .get_or_init(encode)
         .as_ref()
+}
+
+/// The push of a retained message. It has no offset, because SDKs would move their position back to it.
+pub(super) fn cached_frame(broadcast: &Broadcast, form: Form) -> Option<&SharedFrame> {
+    let encode = || {
+        let mut push = push(broadcast, form)?;
+        push.r#pub.as_mut()?.offset = 0;
+        Some(form.push(push).into())
+    };
+    let frames = pushes(broadcast)?.cached.get_or_init(Box::default);
+    frames[form as usize].get_or_init(encode).as_ref()
 }
 
 /// A message, for a reply.

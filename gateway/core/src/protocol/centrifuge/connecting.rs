@@ -183,11 +183,8 @@ impl Centrifuge {
         self.user = terms.user.as_str().into();
         self.take_terms(terms);
         self.expiry = self.expiry_in(valid_for, settings, context.now);
-        if let Some(timeout) = context.connection.app().authentication_timeout
-            && settings.is_plain()
-            && user.is_none()
-        {
-            self.extras.get_or_insert_default().authenticates_until = Some(context.now + timeout);
+        if settings.is_plain() && user.is_none() {
+            context.act(Action::AwaitCredential);
         }
         let session = self.extras.as_ref().map(|extras| &extras.opening.session);
         let session = session
@@ -224,9 +221,8 @@ impl Centrifuge {
                 ),
             }
         }
-        if granted.len() > access::subscriptions_max(settings, context.limits) {
-            return Err(disconnect::CHANNEL_LIMIT.into());
-        }
+        self.check_count(granted.len(), context)
+            .map_err(|_| disconnect::CHANNEL_LIMIT)?;
         let authorize = |(name, (origin, _)): (&String, &(Origin, Terms))| {
             self.authorize(
                 name,

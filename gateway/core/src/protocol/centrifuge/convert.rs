@@ -19,6 +19,7 @@ use serde_json::value::RawValue;
 use super::codes::error;
 use super::messages::{ClientInfo, Publication, Tag};
 use super::{Refusal, Terms};
+use crate::access::{self, Bound};
 use crate::protocol::pusher::event::event_name;
 
 /// The event of a backend's message without the tag `event`.
@@ -38,26 +39,18 @@ pub fn content(
     options: &Terms,
     publisher: Option<Publisher>,
 ) -> Result<Content, Refusal> {
-    let most = app.payload_bytes_max;
-    if !(1..=most).contains(&data.len()) {
-        let why = format!(
-            "data has {} bytes; this app allows 1 to {most} (payload_bytes_max)",
-            data.len()
-        );
-        return Err(match data.is_empty() {
-            true => error::BAD_REQUEST.because(why).into(),
-            false => Refusal::too_large(why),
-        });
+    if data.is_empty() {
+        return Err(error::BAD_REQUEST.because("data is missing").into());
     }
+    access::check_payload(app.payload_bytes_max, data.len())?;
+    let tag = options.tags.get("event");
+    access::check_lowered(app, Bound::EventBytes, || tag.map_or(0, String::len))?;
     let payload: Payload = match as_json(data) {
         Some(json) => (*surrogates::literal(json)).into(),
         // A slice would keep the whole message of the client alive.
         None => Bytes::copy_from_slice(data).into(),
     };
-    let tagged = options
-        .tags
-        .get("event")
-        .and_then(|name| event_name(Some(name), &app.bounds).ok());
+    let tagged = tag.and_then(|name| event_name(Some(name), &app.bounds).ok());
     let event = match tagged.filter(|name| !name.starts_with("client-")) {
         _ if publisher.is_some() => intern(CLIENT_EVENT),
         tagged => tagged.unwrap_or_else(|| intern(EVENT)),

@@ -15,7 +15,7 @@ use super::session::{self, Centrifuge};
 use super::subscription::{Origin, Pending, Subscription};
 use super::{Form, broadcasts, convert};
 use crate::broadcast::Broadcast;
-use crate::protocol::{Acknowledgement, Action, Context, Metric, Recover};
+use crate::protocol::{Acknowledgement, Action, Context, Metric, Recover, SharedFrame};
 
 /// Most bytes of missed publications in a reply. Some clients limit a message to 1 MiB.
 const REPLY_BYTES_MAX: usize = 512 * 1_024;
@@ -185,19 +185,28 @@ impl Centrifuge {
             }
             _ => false,
         };
-        match (
-            is_wanted
-                .then(|| broadcasts::frame(broadcast, self.form))
-                .flatten(),
-            &self.stage,
-        ) {
-            (Some(frame), session::Stage::Connected) => context.deliver(frame),
-            (Some(frame), _) => {
-                context.count_delivery(frame.plain());
-                self.send_push(frame.plain().clone(), context);
-            }
-            (None, _) => {}
+        if is_wanted && let Some(frame) = broadcasts::frame(broadcast, self.form) {
+            self.send_step(frame, context);
         }
+    }
+
+    /// Sends the retained message of a cache channel, unless the subscription is about to fetch it.
+    pub(super) fn send_cached(&mut self, cached: &Broadcast, context: &mut Context<'_>) {
+        let subscription = self.subscriptions.authorized(cached.key.channel.as_str());
+        if let Some(subscription) = subscription.filter(|it| it.wants(cached))
+            && !(subscription.ordered.as_ref()).is_some_and(|it| it.fetches(cached.position()))
+            && let Some(frame) = broadcasts::cached_frame(cached, self.form)
+        {
+            self.send_step(frame, context);
+        }
+    }
+
+    fn send_step(&mut self, frame: &SharedFrame, context: &mut Context<'_>) {
+        if matches!(self.stage, session::Stage::Connected) {
+            return context.deliver(frame);
+        }
+        context.count_delivery(frame.plain());
+        self.send_push(frame.plain().clone(), context);
     }
 
     /// Gives a client the epoch of a branch. Nothing is lost there, so this must not cost it a

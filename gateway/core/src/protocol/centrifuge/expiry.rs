@@ -84,6 +84,11 @@ impl Expiry {
         }
     }
 
+    /// When the proxy is asked.
+    pub(super) fn asks_at(self) -> Option<Timestamp> {
+        matches!(self, Self::ByProxy(..)).then(|| self.due())
+    }
+
     /// The next attempt after a failure of the proxy. `None`: it has failed for too long.
     fn postponed(expiry: Option<Self>, settings: &Settings, now: Timestamp) -> Option<Self> {
         let Some(Self::Asked(secs)) = expiry else {
@@ -147,21 +152,14 @@ impl Centrifuge {
         settings: &Settings,
         context: &mut Context<'_>,
     ) -> Result<(), Refusal> {
-        match (
-            self.expiry.filter(|expiry| expiry.due() <= context.now),
-            &settings.refresh_proxy,
-        ) {
-            (None, _) => {}
-            (Some(Expiry::ByProxy(_, secs)), Some(proxy)) => {
-                self.expiry = Some(Expiry::Asked(secs));
-                self.ask(
-                    self.ask_proxy(proxy, ProxyRequest::default(), context),
-                    Then::Refresh,
-                    None,
-                    context,
-                );
-            }
-            (Some(_), _) => return Err(disconnect::CONNECTION_EXPIRED.into()),
+        if let Some(Expiry::ByProxy(at, secs)) = self.expiry
+            && at <= context.now
+        {
+            let proxy = settings.refresh_proxy.as_ref();
+            let proxy = proxy.ok_or(disconnect::CONNECTION_EXPIRED)?;
+            self.expiry = Some(Expiry::Asked(secs));
+            let question = self.ask_proxy(proxy, ProxyRequest::default(), context);
+            self.ask(question, Then::Refresh, None, context);
         }
         Ok(())
     }

@@ -4,6 +4,9 @@
 //! Therefore the order names the position that its channel had. A subscription that begins later
 //! fetches the publications in between, and holds newer ones back meanwhile. One that should end waits
 //! until it has passed the position of that order.
+//!
+//! A subscription that the client has asked for at the same moment takes the position of the order. If
+//! it has received later publications by then, the earlier ones cannot follow, and it gets a gap.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,6 +18,7 @@ use proto::position::{Offset, Position};
 use proto::publication::{Body, Publication};
 use proto::time::UnixTime;
 
+use super::broadcasts::CHOSEN;
 use super::codes::{disconnect, error, unsubscribe};
 use super::expiry::Expiry;
 use super::messages::SubscribeRequest;
@@ -25,7 +29,8 @@ use super::{Refusal, Terms};
 use crate::access;
 use crate::access::{Authorization, Proof, Subscribe};
 use crate::broadcast::{Broadcast, Content};
-use crate::protocol::{Context, Recover};
+use crate::hub::Span;
+use crate::protocol::{Action, Context, Recover};
 
 /// Most orders that wait in one subscription.
 const WAITING_MAX: usize = 1_024;
@@ -64,6 +69,19 @@ struct CatchUp {
     until: Position,
     held: Vec<(Position, Arc<Publication>)>,
     held_bytes: usize,
+    /// What the subscription had been given before the order arrived, if it had begun.
+    given: Option<Span>,
+}
+
+impl CatchUp {
+    fn new(until: Position, given: Option<Span>) -> Self {
+        Self {
+            until,
+            held: Vec::new(),
+            held_bytes: 0,
+            given,
+        }
+    }
 }
 
 impl Ordered {
@@ -80,12 +98,13 @@ impl Ordered {
         let is_earlier = |from: &Position| from.epoch != live.epoch || from.offset < live.offset;
         let from = self.passed.filter(is_earlier);
         self.passed = from.or(Some(live));
-        self.catch_up = from.map(|_| CatchUp {
-            until: live,
-            held: Vec::new(),
-            held_bytes: 0,
-        });
+        self.catch_up = from.map(|_| CatchUp::new(live, None));
         from
+    }
+
+    /// Whether a publication is among those that it is fetching.
+    pub(super) fn fetches(&self, at: Position) -> bool {
+        self.catch_up.is_some() && self.passed.is_some_and(|it| it.offset < at.offset)
     }
 
     /// The client has its own position, or its reply has included steps up to this one.
@@ -119,11 +138,6 @@ impl Centrifuge {
                 Change::End(_) | Change::EndOfAll => Ok(()),
             };
         };
-        let stage = subscription.pending.as_ref().map(|pending| pending.stage);
-        let could_miss = subscription.pending.as_ref().is_some_and(|pending| {
-            subscription.origin == Origin::Client
-                && matches!(pending.recover, Recover::No | Recover::OptIn)
-        });
         match (&mut subscription.ordered, change) {
             (Some(ordered), _) if ordered.waiting.len() == WAITING_MAX => {
                 return Err(disconnect::INSUFFICIENT_STATE.into());
@@ -138,21 +152,48 @@ impl Centrifuge {
                 }
                 self.pass(channel, None, context);
             }
-            // The client's own request takes the place of the order, unless it is refused.
-            (none, change @ Change::Begin(from, _)) if stage == Some(Stage::Authorizing) => {
-                *none = Some(Ordered::new(from, [change].into()));
-            }
-            // It is too late for that, so the request is answered as if it had followed the order.
-            (None, Change::Begin(from @ Some(_), beginning)) if could_miss => {
-                self.fail(channel, error::ALREADY_SUBSCRIBED.into(), context);
-                return self.begin_ordered(channel, from, *beginning, settings, context);
-            }
-            (None, Change::Begin(..)) => {}
+            (none, change @ Change::Begin(from, _)) => match &mut subscription.pending {
+                // The client's own request takes the place of the order, unless it is refused.
+                Some(pending) => {
+                    *none = Some(Ordered::new(from, [change].into()));
+                    if pending.recover == Recover::No {
+                        pending.recover = Recover::OptIn;
+                    }
+                    if pending.stage == Stage::Subscribing {
+                        context.act(Action::Filter(channel.clone(), CHOSEN));
+                    }
+                }
+                None => return from.map_or(Ok(()), |from| self.move_back(channel, from, context)),
+            },
             (None, _) if subscription.pending.is_some() => {
                 self.fail(channel, error::PERMISSION_DENIED.into(), context);
             }
             (None, _) => self.end_by_order(channel, context),
         }
+        Ok(())
+    }
+
+    /// Gives a subscription that has begun the position of an order, if that is earlier.
+    fn move_back(
+        &mut self,
+        channel: &ChannelName,
+        from: Position,
+        context: &mut Context<'_>,
+    ) -> Result<(), Refusal> {
+        let given = context
+            .subscriptions
+            .span(&context.connection.key(channel.clone()));
+        let given = given.filter(|it| from.offset < it.after.offset);
+        let Some((given, subscription)) = given.zip(self.subscriptions.get_mut(channel)) else {
+            return Ok(());
+        };
+        let mut ordered = Ordered::new(Some(from), VecDeque::new());
+        ordered.catch_up = Some(CatchUp::new(given.until, Some(given)));
+        subscription.ordered = Some(ordered);
+        let number = subscription.number;
+        context.act(Action::Filter(channel.clone(), CHOSEN));
+        let authorization = self.authorize(channel.as_str(), Proof::Order, context)?;
+        self.catch_up(authorization, number, (from, given.after), context);
         Ok(())
     }
 
@@ -164,9 +205,8 @@ impl Centrifuge {
         settings: &Settings,
         context: &mut Context<'_>,
     ) -> Result<(), Refusal> {
-        if self.subscriptions.len() >= access::subscriptions_max(settings, context.limits) {
-            return Err(disconnect::CHANNEL_LIMIT.into());
-        }
+        self.check_count(self.subscriptions.len() + 1, context)
+            .map_err(|_| disconnect::CHANNEL_LIMIT)?;
         let Beginning {
             terms,
             request,
@@ -219,10 +259,14 @@ impl Centrifuge {
             return;
         };
         let Ok(Found::Missed(missed, _)) = &answer.result else {
-            return self.end_position(channel, context);
+            return self.give_up(channel, context);
         };
         let (until, held) = (catch_up.until, std::mem::take(&mut catch_up.held));
-        let missed = missed.iter().filter(|(at, _)| at.offset <= until.offset);
+        let last = catch_up.given.map_or(until, |given| given.after).offset;
+        let missed = missed.iter().filter(|(at, _)| at.offset <= last);
+        if catch_up.given.is_some_and(|given| !given.is_empty) && missed.clone().next().is_some() {
+            return self.give_up(channel, context);
+        }
         for (at, publication) in missed.chain(&held) {
             // The answer has only messages, and an order may name one of the other entries.
             let offset = Offset(at.offset.0.saturating_sub(1));
@@ -243,6 +287,19 @@ impl Centrifuge {
                 context,
             );
         }
+    }
+
+    /// Ends a subscription that cannot get its first publications. If the client has a position after
+    /// them, a recovery from there would hide the gap.
+    fn give_up(&mut self, channel: &ChannelName, context: &mut Context<'_>) {
+        let subscription = self.subscriptions.get(channel.as_str());
+        let given = subscription.and_then(|it| it.ordered.as_ref()?.catch_up.as_ref()?.given);
+        if given.is_some() {
+            let unrecoverable = &mut self.extras.get_or_insert_default().unrecoverable;
+            unrecoverable.truncate(ENDED_MAX - 1);
+            unrecoverable.push_front(channel.clone());
+        }
+        self.end_position(channel, context);
     }
 
     /// The owner has told the position for the first [`Change::EndOfAll`], or has failed to.
@@ -275,7 +332,7 @@ impl Centrifuge {
         };
         match (&mut ordered.catch_up, &broadcast.content) {
             (Some(catch_up), _) if catch_up.held_bytes > MISSED_BYTES_MAX => {
-                self.end_position(channel, context)
+                self.give_up(channel, context)
             }
             (Some(catch_up), Content::Publication(publication)) => {
                 catch_up.held_bytes += publication.bytes();

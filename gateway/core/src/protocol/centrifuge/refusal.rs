@@ -178,10 +178,18 @@ impl From<ErrorCode> for Refusal {
 
 impl From<Rule> for Refusal {
     fn from(rule: Rule) -> Self {
+        if let Some(limiter) = rule.limiter() {
+            let code = match limiter {
+                Limiter::Subscriptions => error::LIMIT_EXCEEDED,
+                _ => error::TOO_MANY_REQUESTS,
+            };
+            return Self::limited(code, limiter, rule);
+        }
         let error = match rule {
+            Rule::PayloadTooLarge { .. } => return Self::too_large(rule),
             Rule::UnknownNamespace => error::UNKNOWN_CHANNEL.into(),
             Rule::NameNotAllowed => error::BAD_REQUEST.into(),
-            Rule::NameTooLong(_) | Rule::InfoTooLarge(_) => error::BAD_REQUEST.because(rule),
+            Rule::Exceeds(..) | Rule::InfoTooLarge(_) => error::BAD_REQUEST.because(rule),
             Rule::NoHistory | Rule::NoMembers => error::NOT_AVAILABLE.into(),
             Rule::MemberNeedsUser => error::PERMISSION_DENIED.because(rule),
             _ => Error::from(error::PERMISSION_DENIED),

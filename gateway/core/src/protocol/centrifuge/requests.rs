@@ -172,7 +172,8 @@ impl Centrifuge {
                 (
                     match request {
                         ShellRequest::History(request) => {
-                            Ask::History(caller.require(&channel)?, request, settings.history_limit)
+                            let most = access::history_max(caller.app, settings, request.limit);
+                            Ask::History(caller.require(&channel)?, request, most)
                         }
                         ShellRequest::Presence(_) => {
                             Ask::Presence(caller.require(&channel)?, sample)
@@ -292,15 +293,7 @@ impl Centrifuge {
             }
             decision => decision,
         };
-        if let Err(per_s) = context.connection.admit_publish(context.now) {
-            let why =
-                format_args!("a client may publish {per_s} times per second (client_events_per_s)");
-            return Err(Refusal::limited(
-                error::TOO_MANY_REQUESTS,
-                Limiter::ClientEvents,
-                why,
-            ));
-        }
+        context.connection.admit_publish(context.now)?;
         let data = request.data;
         match decision {
             Ok(authorization) => {

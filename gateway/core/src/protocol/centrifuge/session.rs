@@ -44,6 +44,8 @@ pub struct Opening {
     pub headers: Vec<(String, String)>,
     /// Whether it asks for the pings of WebSocket in place of those of this protocol.
     pub has_ping_frames: bool,
+    /// Whether its app is [ordinary](proto::app::App::is_ordinary).
+    pub is_ordinary: bool,
     /// When it has arrived.
     pub at: UnixTime,
 }
@@ -63,6 +65,7 @@ pub(super) struct Centrifuge {
     pub(super) extras: Option<Box<Extras>>,
     pub(super) wait: Wait,
     pub(super) library: Library,
+    is_ordinary: bool,
     pub(super) opened_at: UnixTime,
     /// When the next ping is sent. Until the client is connected, when it is stale.
     pub(super) ping_at: Timestamp,
@@ -80,8 +83,8 @@ pub(super) struct Extras {
     pub(super) meta: Bytes,
     /// The token of the app or an issuer, whose patterns open channels.
     pub(super) grant: Option<Arc<Grant>>,
-    /// When a client without a user must have subscribed to a channel that needs a token.
-    pub(super) authenticates_until: Option<Timestamp>,
+    /// The last channels in which the client lacks publications from before its own position.
+    pub(super) unrecoverable: VecDeque<ChannelName>,
     /// How far the last subscriptions had come that the server API has ended, the latest first.
     pub(super) ended: VecDeque<(ChannelName, Position)>,
 }
@@ -114,6 +117,7 @@ pub fn session(form: Form, opening: Opening) -> Box<dyn Session> {
     Box::new(Centrifuge {
         form,
         opened_at: opening.at,
+        is_ordinary: opening.is_ordinary,
         stage: Stage::New,
         policy: None,
         user: Box::default(),
@@ -155,7 +159,7 @@ impl Session for Centrifuge {
             retries_after_refusal: self.form != Form::UniEvents,
             accepts_itself: true,
             delays_commands: true,
-            gets_cached: false,
+            gets_cached: self.is_ordinary,
             ..Profile::WEBSOCKET
         }
     }
@@ -279,6 +283,10 @@ impl Session for Centrifuge {
                 }
             }
             Notice::Advanced { channel, position } => self.advanced(channel, position, context),
+            Notice::Cached {
+                broadcast: Some(cached),
+                ..
+            } => self.send_cached(cached, context),
             Notice::Entered(channel, kind) => self.entered(channel, kind, context),
             Notice::NotJoined { channel, code, .. } => self.fail(channel, code.into(), context),
             _ => {}
@@ -309,9 +317,8 @@ impl Session for Centrifuge {
     fn due(&self, activity: &Activity) -> Duration {
         let times = [
             self.pong_until,
-            self.expiry.map(Expiry::due),
+            self.expiry.and_then(Expiry::asks_at),
             self.subscriptions.due(),
-            self.authenticates_until(),
         ];
         times
             .into_iter()
@@ -324,9 +331,15 @@ impl Session for Centrifuge {
         self.attempt(context, |session, settings, context| {
             session.check_subscriptions(settings, context);
             session.check_expiry(settings, context)?;
-            session.check_authentication(context)?;
             session.ping(settings, context)
         });
+    }
+
+    fn expires_at(&self, _: Timestamp) -> Option<Timestamp> {
+        match self.expiry? {
+            Expiry::ByClient(_, at) => Some(at),
+            Expiry::ByProxy(..) | Expiry::Asked(_) => None,
+        }
     }
 
     /// A unidirectional client has no SDK that keeps its positions.
@@ -568,22 +581,6 @@ impl Centrifuge {
                 self.request_answered(id, then, answer, context)
             }),
         }
-    }
-
-    fn authenticates_until(&self) -> Option<Timestamp> {
-        self.extras.as_ref()?.authenticates_until
-    }
-
-    fn check_authentication(&mut self, context: &mut Context<'_>) -> Result<(), Refusal> {
-        if self.authenticates_until().is_none_or(|at| context.now < at) {
-            return Ok(());
-        }
-        let refusal = Refusal::from(disconnect::STALE);
-        let mut refused = refusal.describe(Operation::SignIn, None);
-        refused.message +=
-            ": the client has shown no token in time (user_authentication_timeout_s)";
-        context.refuse(refused, Bytes::new());
-        Err(refusal)
     }
 
     /// The present settings of the app. A client whose app has got other rules must connect again.

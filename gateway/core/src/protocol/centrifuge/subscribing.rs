@@ -25,7 +25,7 @@ use super::session::{self, Centrifuge};
 use super::subscription::{Origin, Stage, Subscription};
 use super::{Form, Refusal, Terms, convert};
 use crate::access;
-use crate::access::{Authorization, Basis, Caller, Denial, Proof, Rule, Subscribe};
+use crate::access::{Authorization, Caller, Denial, Principal, Proof, Rule, Subscribe};
 use crate::history::Rewind;
 use crate::limits::Limiter;
 use crate::protocol::{self, Action, Context, Recover, RequestId};
@@ -36,6 +36,9 @@ use crate::work::NO_KEPT_BYTES;
 /// can be a second late.
 const PATIENCE: Duration = Duration::from_millis(3_500);
 
+const NO_WILDCARDS: &str = "a subscription has * in its name, which is no wildcard: it receives only what is published to exactly that name; subscribe to each channel";
+const NO_JOINS: &str = "only channels with the prefix presence- have joins and leaves";
+
 impl Centrifuge {
     pub(super) fn subscribe(
         &mut self,
@@ -44,16 +47,7 @@ impl Centrifuge {
         settings: &Settings,
         context: &mut Context<'_>,
     ) -> Result<(), Refusal> {
-        if let Err(per_s) = context.connection.admit_subscribe(context.now) {
-            let why = format_args!(
-                "a connection may subscribe {per_s} times per second (subscribes_per_s)"
-            );
-            return Err(Refusal::limited(
-                error::TOO_MANY_REQUESTS,
-                Limiter::Subscribe,
-                why,
-            ));
-        }
+        context.connection.admit_subscribe(context.now)?;
         let channel = refusal::channel(&request.channel)?;
         // With a token, which is verified later, only the name is checked here.
         let proof = match request.token.is_empty() {
@@ -68,7 +62,7 @@ impl Centrifuge {
             }
             decision => decision,
         };
-        self.admit_subscription(&channel, &request, settings, context)?;
+        self.admit_subscription(&channel, &request, context)?;
         let (token, data) = (
             std::mem::take(&mut request.token),
             std::mem::take(&mut request.data),
@@ -113,7 +107,6 @@ impl Centrifuge {
         &self,
         channel: &ChannelName,
         request: &SubscribeRequest,
-        settings: &Settings,
         context: &Context<'_>,
     ) -> Result<(), Refusal> {
         if request.r#type != 0 {
@@ -124,18 +117,11 @@ impl Centrifuge {
         if self.subscriptions.get(channel.as_str()).is_some() {
             return Err(error::ALREADY_SUBSCRIBED.into());
         }
-        let most = access::subscriptions_max(settings, context.limits);
-        if self.subscriptions.len() >= most {
-            let why = format_args!(
-                "a connection may have {most} subscriptions (channels_max, or else subscriptions_max)"
-            );
-            return Err(Refusal::limited(
-                error::LIMIT_EXCEEDED,
-                Limiter::Subscriptions,
-                why,
-            ));
-        }
-        Ok(())
+        Ok(self.check_count(self.subscriptions.len() + 1, context)?)
+    }
+
+    pub(super) fn check_count(&self, count: usize, context: &Context<'_>) -> Result<(), Rule> {
+        context.check_subscriptions(Principal::Connected(&self.user), count)
     }
 
     /// The right to subscribe to a channel, without asking a proxy.
@@ -260,12 +246,12 @@ impl Centrifuge {
             &rules,
             has_joins || terms.option("presence", options.presence),
         );
-        if let Some(extras) = self
-            .extras
-            .as_mut()
-            .filter(|_| rights.basis != Basis::Settings)
-        {
-            extras.authenticates_until = None;
+        let can_recover = self.extras.as_mut().is_none_or(|extras| {
+            let at = extras.unrecoverable.iter().position(|it| it == channel);
+            at.and_then(|at| extras.unrecoverable.remove(at)).is_none()
+        });
+        if channel.as_str().contains('*') {
+            context.note(protocol::Note::NoEffect(NO_WILDCARDS));
         }
         let Some(subscription) = self.subscriptions.get_mut(channel) else {
             return Ok(());
@@ -286,10 +272,6 @@ impl Centrifuge {
                     .caused_by(Cause::Rule(Rule::NeedsOption("allow_tags_filter"))));
             }
             filter.check()?;
-            context.connection.app().note_leniency(
-                format_args!("a filter by tags in {channel}"),
-                "filters need [apps.centrifuge] with allow_tags_filter",
-            );
             reserve(filter.bytes(), context)?;
         }
         let has = |name, is_forced, is_wanted: bool, is_allowed| {
@@ -309,11 +291,12 @@ impl Centrifuge {
                 rights.choices.may_position,
             );
         let wants_joins = request.join_leave && rights.choices.may_see_joins;
-        if wants_joins && channel.kind() != ChannelKind::Presence {
-            context.connection.app().note_leniency(
-                format_args!("joins and leaves in {channel}"),
-                "only channels with the prefix presence- have joins and leaves",
-            );
+        if request.join_leave && channel.kind() != ChannelKind::Presence {
+            let request = format_args!("joins and leaves in {channel}");
+            context.connection.app().note_leniency(request, NO_JOINS);
+            if settings.is_plain() {
+                context.note(protocol::Note::NoEffect(NO_JOINS));
+            }
         }
         subscription.wants_joins = has_joins
             && (wants_joins
@@ -335,7 +318,7 @@ impl Centrifuge {
             _ if recoverable && was_recovering && options.is_cache => {
                 Recover::Rewind(Rewind::Messages(1))
             }
-            Ok(epoch) if recoverable && request.recover => {
+            Ok(epoch) if recoverable && request.recover && can_recover => {
                 Recover::From(Position { epoch, offset })
             }
             _ if recoverable || positioned || subscription.ordered.is_some() => Recover::OptIn,

@@ -18,7 +18,7 @@ use super::message::{Format, MESSAGE, Message};
 use super::request::Parameters;
 use super::stream::{Answer, Question, Stream, check_scope};
 use super::{AccountId, Refusal, Report, Revoked, Viewer, close, recheck};
-use crate::access::Authorization;
+use crate::access::{Authorization, Principal};
 use crate::broadcast::Broadcast;
 use crate::protocol::keepalive::Keepalive;
 use crate::protocol::{
@@ -149,7 +149,7 @@ impl Session for MastodonSession {
             self.subscribe(channel, context);
         }
         if let Some(stream) = self.first.take() {
-            self.begin(*stream, 1, context);
+            self.begin(*stream, true, context);
         }
     }
 
@@ -253,8 +253,8 @@ impl MastodonSession {
         let parameters = Parameters(serde_json::from_str(text).ok()?);
         match parameters.get("type").and_then(Value::as_str)? {
             "subscribe" => {
-                let most = context.limits.subscriptions_max as usize;
-                self.begin(requested(&self.viewer, &parameters), most, context);
+                let room = context.check_subscriptions(Principal::Client, self.streams.len() + 1);
+                self.begin(requested(&self.viewer, &parameters), room.is_ok(), context);
                 Some("subscribe")
             }
             "unsubscribe" => {
@@ -277,12 +277,16 @@ impl MastodonSession {
         let waiting: Vec<Stream> = self.streams.extract_if(.., waits).collect();
         for mut stream in waiting {
             let allowed = answer.map(|hidden| stream.allow(hidden));
-            self.begin(allowed.map(|()| stream), usize::MAX, context);
+            self.begin(allowed.map(|()| stream), true, context);
         }
     }
 
-    /// Adds a stream, unless the session has `most` already.
-    fn begin(&mut self, stream: Result<Stream, Refusal>, most: usize, context: &mut Context<'_>) {
+    fn begin(
+        &mut self,
+        stream: Result<Stream, Refusal>,
+        has_room: bool,
+        context: &mut Context<'_>,
+    ) {
         match stream {
             Err(refusal) => self.refuse(refusal, context),
             Ok(stream)
@@ -290,7 +294,7 @@ impl MastodonSession {
                     .streams
                     .iter()
                     .any(|known| known.channels == stream.channels) => {}
-            Ok(_) if self.streams.len() >= most => self.refuse(Refusal::TOO_MANY, context),
+            Ok(_) if !has_room => self.refuse(Refusal::TOO_MANY, context),
             Ok(stream) => {
                 if let Some(question) = stream.question {
                     context.act(Action::Lookup {

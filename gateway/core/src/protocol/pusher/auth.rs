@@ -28,6 +28,11 @@ pub enum Error {
     /// The key belongs to another app.
     #[error("the key is not the one of this app")]
     WrongKey,
+    /// The key has lost a character that means something else in a query.
+    #[error(
+        "the key is not the one of this app, because its + or & is not escaped in the query; give the app a key without these"
+    )]
+    UnescapedKey,
     /// The timestamp is too old, or in the future.
     #[error(
         "auth_timestamp is {off_secs} s away from this server's clock; {TIMESTAMP_TOLERANCE_SECS} s are allowed"
@@ -66,7 +71,7 @@ impl Error {
         match self {
             Self::Missing(_) => ErrorCode::MissingSignature,
             Self::StaleTimestamp { .. } => ErrorCode::StaleTimestamp,
-            Self::WrongKey | Self::WrongBody | Self::WrongSignature { .. } => {
+            Self::WrongKey | Self::UnescapedKey | Self::WrongBody | Self::WrongSignature { .. } => {
                 ErrorCode::BadSignature
             }
         }
@@ -77,7 +82,9 @@ impl Error {
         match self {
             Self::Missing(_) => "missing",
             Self::StaleTimestamp { .. } => "expired",
-            Self::WrongKey | Self::WrongBody | Self::WrongSignature { .. } => "bad_signature",
+            Self::WrongKey | Self::UnescapedKey | Self::WrongBody | Self::WrongSignature { .. } => {
+                "bad_signature"
+            }
         }
     }
 }
@@ -197,7 +204,12 @@ pub fn verify_request(app: &App, request: Request<'_>, now: UnixTime) -> Result<
     };
     let get = |name: &'static str| find(name).ok_or(Error::Missing(name));
     if get("auth_key")? != &*app.key {
-        return Err(Error::WrongKey);
+        return Err(
+            match request.query.contains(&format!("auth_key={}&", app.key)) {
+                true => Error::UnescapedKey,
+                false => Error::WrongKey,
+            },
+        );
     }
     if get("auth_version")? != "1.0" {
         return Err(Error::Missing("auth_version"));

@@ -6,6 +6,7 @@ use proto::error::ErrorCode;
 use proto::outcome::Outcome;
 
 use super::message::ClientEvent;
+use crate::access::check_payload;
 use crate::protocol::has_control;
 
 /// The prefix of the names of such events.
@@ -44,12 +45,8 @@ pub(super) fn check(
         .bounds
         .channel(channel)
         .map_err(|invalid| (REJECTED, format!("channel: {invalid}")))?;
-    let (bytes, most) = (data.len(), app.payload_bytes_max);
-    if bytes > most {
-        return too_large(format!(
-            "the data of an event has at most {most} bytes; this one has {bytes}"
-        ));
-    }
+    check_payload(app.payload_bytes_max, data.len())
+        .map_err(|rule| (rule.code().into(), format!("{channel}: {rule}")))?;
     Ok(channel)
 }
 
@@ -78,7 +75,7 @@ mod tests {
         let in_channel = |name: &str| refused(&|_, event| event.channel = name.into());
         assert!(in_channel("private a").starts_with("channel: "));
 
-        assert!(refused(&|app, _| app.payload_bytes_max = 1).contains("at most 1 bytes"));
+        assert!(refused(&|app, _| app.payload_bytes_max = 1).contains("allows 1 ("));
         let forged = |event: &mut ClientEvent| event.event = "client-x\ndata: 1\n\n".into();
         assert!(refused(&|_, event| forged(event)).contains("control characters"));
         let long = format!("{PREFIX}{}", "x".repeat(EVENT_BYTES_MAX));

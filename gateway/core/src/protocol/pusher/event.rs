@@ -12,6 +12,7 @@ use serde_json::value::RawValue;
 
 use super::info::Info;
 use super::surrogates;
+use crate::access::check_payload;
 use crate::protocol::has_control;
 
 /// An event to publish.
@@ -123,16 +124,10 @@ fn checked(body: Body<'_>, app: &App, alphabet: Alphabet) -> Result<Event, Inval
     let info = Info::parse(body.info.as_deref().unwrap_or_default()).map_err(bad)?;
     let name = event_name(body.name.as_deref(), &app.bounds)?;
     let data = data(body.data)?;
-    let most = app.payload_bytes_max;
-    if data.len() > most {
-        return Err(Invalid {
-            code: ErrorCode::TooLarge,
-            message: format!(
-                "data has {} bytes; this app allows {most} (payload_bytes_max)",
-                data.len()
-            ),
-        });
-    }
+    check_payload(app.payload_bytes_max, data.len()).map_err(|rule| Invalid {
+        code: rule.code(),
+        message: rule.to_string(),
+    })?;
     let exclude = body
         .socket_id
         .map(|id| {

@@ -34,6 +34,8 @@ impl Info {
                 "subscription_count" => info.subscription_count = true,
                 "cache" => info.cache = true,
                 "position" => info.position = true,
+                // A question always has it. Reverb's users name it all the same.
+                "occupied" => {}
                 other => {
                     return Err(format!(
                         "info: unknown attribute {other:?}; use user_count, subscription_count, cache or position"

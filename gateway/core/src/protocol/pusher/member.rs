@@ -126,7 +126,7 @@ fn info(raw: Option<&RawValue>) -> Option<Arc<str>> {
 ///
 /// # Errors
 /// The message for the client.
-pub fn parse(channel_data: &str, info_bytes_max: usize) -> Result<User, String> {
+pub fn parse(channel_data: &str) -> Result<User, String> {
     if channel_data.is_empty() {
         return Err(
             "channel_data is missing: it must contain the `user_id`, unless the connection has signed in".into(),
@@ -135,37 +135,16 @@ pub fn parse(channel_data: &str, info_bytes_max: usize) -> Result<User, String> 
     let data: ChannelData<'_> = serde_json::from_str(channel_data)
         .map_err(|error| format!("channel_data is not the JSON of a user: {error}"))?;
     let raw = data.user_id.ok_or("channel_data has no user_id")?;
-    let user = User {
+    Ok(User {
         id: id("user_id", raw)?,
         info: info(data.user_info),
-    };
-    check_info(&user, info_bytes_max)?;
-    Ok(user)
-}
-
-/// Checks the size of a user's information.
-///
-/// # Errors
-/// The message for the client.
-pub fn check_info(user: &User, info_bytes_max: usize) -> Result<(), String> {
-    let bytes = user.info.as_deref().map_or(0, str::len);
-    if bytes > info_bytes_max {
-        return Err(format!(
-            "user_info has {bytes} bytes; {info_bytes_max} are allowed"
-        ));
-    }
-    Ok(())
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use proptest::prelude::*;
-    use proto::presence::INFO_BYTES_MAX;
-
-    fn parse(data: &str) -> Result<User, String> {
-        super::parse(data, INFO_BYTES_MAX)
-    }
 
     #[test]
     fn signing_in_takes_an_id() {
@@ -209,7 +188,6 @@ mod tests {
     #[test]
     fn errors_in_user_data_are_named() {
         let long = format!(r#"{{"user_id":"{}"}}"#, "x".repeat(129));
-        let large = format!(r#"{{"user_id":"a","user_info":"{}"}}"#, "x".repeat(2_047));
         for (data, word) in [
             ("", "missing"),
             ("{", "not the JSON"),
@@ -220,7 +198,6 @@ mod tests {
             (r#"{"user_id":""}"#, "empty"),
             (r#"{"user_id":"a\u0000"}"#, "control"),
             (&long, "129 bytes"),
-            (&large, "2049 bytes"),
         ] {
             let error = parse(data).unwrap_err();
             assert!(error.contains(word), "{data}: {error}");

@@ -69,14 +69,10 @@ impl PusherSession {
             return Err(rejected(400, format!("{channel}: {rule}")));
         }
         if proof == Proof::None
-            && let Err(per_s) = context.connection.admit_publish(context.now)
+            && let Err(rule) = context.connection.admit_publish(context.now)
         {
-            return Err(rejected(
-                429,
-                format!(
-                    "{channel}: the event was not published; a client may publish {per_s} events per second"
-                ),
-            ));
+            let why = format!("{channel}: the event was not published; {rule}");
+            return Err(rejected(429, why));
         }
         let connection = Some(context.connection.id());
         match decision {

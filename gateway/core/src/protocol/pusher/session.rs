@@ -40,9 +40,6 @@ pub(super) struct PusherSession {
     /// The event about which a proxy is being asked.
     pub(super) proposed: Option<Box<ClientEvent>>,
     keepalive: Keepalive,
-    /// When the client must have shown a signature. `None`: the app did not require one when the
-    /// client connected.
-    authenticates_until: Option<Timestamp>,
 }
 
 impl Session for PusherSession {
@@ -61,8 +58,7 @@ impl Session for PusherSession {
     }
 
     fn open(&mut self, context: &mut Context<'_>) {
-        let timeout = context.connection.app().authentication_timeout;
-        self.authenticates_until = timeout.map(|timeout| context.now + timeout);
+        context.act(Action::AwaitCredential);
         let established = ServerMessage::Established {
             connection: context.connection.id(),
             activity_timeout_secs: context.activity().timeout.as_secs(),
@@ -204,33 +200,19 @@ impl Session for PusherSession {
 
     fn due(&self, activity: &Activity) -> Duration {
         let ping = self.keepalive.due(activity.timeout, activity);
-        let deadlines = [
-            self.deadline(),
-            self.tokens.as_deref().and_then(Tokens::due),
-        ];
-        let deadlines = deadlines.into_iter().flatten();
-        deadlines.fold(ping, |due, deadline| due.min(deadline.since(activity.now)))
+        let warning = self.tokens.as_deref().and_then(Tokens::due);
+        warning.map_or(ping, |at| ping.min(at.since(activity.now)))
+    }
+
+    fn expires_at(&self, _: Timestamp) -> Option<Timestamp> {
+        self.tokens.as_deref()?.ends_at()
     }
 
     fn tick(&mut self, context: &mut Context<'_>) {
         if let Some(tokens) = &mut self.tokens {
             tokens.tick(context);
         }
-        if self
-            .deadline()
-            .is_some_and(|deadline| context.now >= deadline)
-        {
-            let message = "the client has not signed in, or subscribed to a channel that needs a signature, in time";
-            let outcome = Outcome::of_status(401, CloseReason::Unauthenticated.label());
-            context.refuse(
-                RefusedRequest::new(Operation::SignIn, outcome, message),
-                Bytes::new(),
-            );
-            context.act(Action::Close(Close::new(
-                CloseReason::Unauthenticated,
-                message,
-            )));
-        } else if self.keepalive.tick(context.activity().timeout, context) {
+        if self.keepalive.tick(context.activity().timeout, context) {
             // Some clients answer only ping frames, others can see only this ping.
             context.send_keepalive(ServerMessage::Ping.frame());
         }
@@ -242,12 +224,6 @@ impl Session for PusherSession {
 }
 
 impl PusherSession {
-    /// When the client is disconnected unless it authenticates.
-    pub(super) fn deadline(&self) -> Option<Timestamp> {
-        self.authenticates_until
-            .filter(|_| !self.sign_in.is_authenticated)
-    }
-
     /// `token`: the result for the token in the command, if it has one.
     fn handle(
         &mut self,
@@ -394,7 +370,8 @@ impl PusherSession {
                         context.act(Action::Join(Subscription::new(authorization, PLAIN), user))
                     }
                     Err(rule) => {
-                        refuse_credential("signing in", rule.code().as_str(), None, &rule, context)
+                        let refused = credential_refusal(rule.code().as_str(), None, &rule);
+                        refuse_sign_in("signing in", refused, context);
                     }
                 }
                 if watches_too_many {
@@ -404,15 +381,13 @@ impl PusherSession {
                     context.send(error(Some(WATCHLIST_LIMIT), message).frame());
                 }
             }
-            Err(sign_in::Refusal::Signature(why)) => refuse_credential(
-                "signing in",
-                why.reason(),
-                Some(why.reason()),
-                &why,
-                context,
-            ),
+            Err(sign_in::Refusal::Signature(why)) => {
+                let refused = credential_refusal(why.reason(), Some(why.reason()), &why);
+                refuse_sign_in("signing in", refused, context);
+            }
             Err(sign_in::Refusal::Data(why)) => {
-                refuse_credential("signing in", "invalid_user", None, &why, context)
+                let refused = credential_refusal("invalid_user", None, &why);
+                refuse_sign_in("signing in", refused, context);
             }
             Err(sign_in::Refusal::OtherUser) => {
                 let message = "this connection has signed in as another user; open a new one";
@@ -437,20 +412,6 @@ fn refuse_token(action: &str, obstacle: &Obstacle, context: &mut Context<'_>) {
         ..credential_refusal(reason, label, obstacle)
     };
     refuse_sign_in(action, refused, context);
-}
-
-fn refuse_credential(
-    action: &str,
-    reason: &'static str,
-    bad_credential: Option<&'static str>,
-    why: &dyn std::fmt::Display,
-    context: &mut Context<'_>,
-) {
-    refuse_sign_in(
-        action,
-        credential_refusal(reason, bad_credential, why),
-        context,
-    );
 }
 
 fn credential_refusal(

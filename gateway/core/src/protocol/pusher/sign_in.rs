@@ -24,8 +24,6 @@ use proto::app::App;
 #[derive(Debug, Default)]
 pub(super) struct SignIn {
     identity: Identity,
-    /// Whether the client has shown a valid signature, also for a channel.
-    pub(super) is_authenticated: bool,
 }
 
 #[derive(Debug, Default)]
@@ -132,7 +130,6 @@ impl SignIn {
             user_data,
             watches: watchlist,
         }));
-        self.is_authenticated = true;
         // Watchers of the user must not receive the information for presence channels.
         let user = User { info: None, ..user };
         Ok(Started::Enters {
@@ -295,7 +292,7 @@ mod tests {
         ] {
             let mut signing = SignIn::default();
             assert_eq!(sign_in(&mut signing, data, auth), Err(refusal));
-            assert!(!signing.is_authenticated);
+            assert_eq!(signing.channel(), None);
         }
     }
 }

@@ -12,11 +12,10 @@ use super::broadcasts::{PLAIN, POSITIONED};
 use super::message::ServerMessage;
 use super::refusal::error;
 use super::session::PusherSession;
-use super::tokens::{Lease, Obstacle};
+use super::tokens::{Lease, Obstacle, Tokens};
 use super::{auth, member};
-use crate::access::{Authorization, Basis, Caller, Principal, Proof, Rule, Subscribe};
+use crate::access::{Authorization, Basis, Caller, Principal, Proof, Rule, Subscribe, check_info};
 use crate::history::{InvalidRewind, Rewind};
-use crate::limits::Limiter;
 use crate::protocol::{Action, Context, Recover, RefusedRequest, Subscription};
 
 /// A `pusher:subscribe`.
@@ -38,7 +37,7 @@ pub(super) enum Refusal {
     /// With the label of the metric.
     Unauthorized(&'static str, String),
     Forbidden(String),
-    Limited(Limiter, String),
+    Limited(Rule),
 }
 
 impl PusherSession {
@@ -47,17 +46,15 @@ impl PusherSession {
         request: Request<'_>,
         context: &mut Context<'_>,
     ) -> Result<(), Refusal> {
-        let channel = admit(request.channel, context)?;
+        let of_tokens = self.tokens.as_deref().and_then(Tokens::user_channel);
+        let has_user = self.sign_in.channel().or(of_tokens).is_some();
+        let channel = admit(request.channel, has_user, context)?;
         if channel.user().is_some() {
             return self.subscribe_to_user(channel, &request, context);
         }
         let is_presence = context.rules(&channel).presence.is_some();
         let authorization = authorize(&channel, &request, context)?;
         let rights = *authorization.rights();
-        if rights.basis != Basis::Settings && self.deadline().is_some() {
-            context.act(Action::Accept(Operation::SignIn));
-        }
-        self.sign_in.is_authenticated |= rights.basis != Basis::Settings;
         let recover = recover(&channel, &request, &rights)?;
         let lease = request
             .token
@@ -130,18 +127,20 @@ impl PusherSession {
         lease: Option<&Lease>,
         context: &Context<'_>,
     ) -> Result<User, String> {
-        let info_bytes_max = context.connection.app().bounds.user_info_bytes_max;
         let data = channel_data.filter(|data| !data.is_empty());
         let user = match (lease, data, self.sign_in.user()) {
             (Some(lease), ..) => {
                 let user = lease.grant.user.as_ref();
                 user.ok_or("a presence channel needs a token with a user")?
+                    .clone()
             }
             // A client that has signed in need not name its user again.
-            (None, None, Some(user)) => user,
-            (None, data, _) => return member::parse(data.unwrap_or_default(), info_bytes_max),
+            (None, None, Some(user)) => user.clone(),
+            (None, data, _) => member::parse(data.unwrap_or_default())?,
         };
-        member::check_info(user, info_bytes_max).map(|()| user.clone())
+        let bytes = user.info.as_deref().map_or(0, str::len);
+        check_info(context.connection.app(), bytes).map_err(|rule| rule.to_string())?;
+        Ok(user)
     }
 }
 
@@ -206,19 +205,14 @@ fn recover(
     }
 }
 
-/// Checks the name of a channel, and the limits on subscriptions.
-fn admit(name: &str, context: &mut Context<'_>) -> Result<ChannelName, Refusal> {
-    if let Err(per_s) = context.connection.admit_subscribe(context.now) {
-        let message =
-            format!("a connection may subscribe {per_s} times per second; try again later");
-        return Err(Refusal::Limited(Limiter::Subscribe, message));
-    }
+/// Checks the name of a channel, and the limits on subscriptions. The channel of its user does not count.
+fn admit(name: &str, has_user: bool, context: &mut Context<'_>) -> Result<ChannelName, Refusal> {
+    (context.connection.admit_subscribe(context.now)).map_err(Refusal::Limited)?;
     let bounds = &context.connection.app().bounds;
     let channel = bounds.channel(name).map_err(Refusal::InvalidChannel)?;
-    let most = context.limits.subscriptions_max;
-    if context.subscriptions.count() >= most as usize && !context.is_subscribed(&channel) {
-        let message = format!("a connection may have {most} subscriptions; unsubscribe from some");
-        return Err(Refusal::Limited(Limiter::Subscriptions, message));
+    if !context.is_subscribed(&channel) {
+        let count = context.subscriptions.count() + usize::from(!has_user);
+        (context.check_subscriptions(Principal::Client, count)).map_err(Refusal::Limited)?;
     }
     Ok(channel)
 }
@@ -246,18 +240,11 @@ impl Refusal {
                 };
                 ("AuthError", 401, reason, message)
             }
-            Self::Limited(limit, message) => {
-                limiter = Some(limit);
-                (
-                    "LimitReached",
-                    if limit == Limiter::Subscribe {
-                        429
-                    } else {
-                        400
-                    },
-                    "limit_reached",
-                    message,
-                )
+            Self::Limited(rule) => {
+                limiter = rule.limiter();
+                let is_rate = matches!(rule, Rule::SubscribeRate(_));
+                let status = if is_rate { 429 } else { 400 };
+                ("LimitReached", status, "limit_reached", rule.to_string())
             }
         };
         let outcome = Outcome::of_status(limiter.map_or(status, |_| 429), reason);

@@ -16,7 +16,7 @@ use proto::time::Timestamp;
 use sha2::{Digest, Sha256};
 
 use super::message::ServerMessage;
-use crate::protocol::{Action, Close, CloseReason, Context, Opaque};
+use crate::protocol::{Action, Context, Opaque};
 use crate::token::{Error, Grant, Purpose, Verified, Verify};
 use crate::work::Work;
 
@@ -230,30 +230,26 @@ impl Tokens {
         self.earliest().map(|lease| lease.grant.exp)
     }
 
-    /// When [`Self::tick`] has something to do.
+    /// When the connection ends.
+    pub(super) fn ends_at(&self) -> Option<Timestamp> {
+        self.earliest().map(|lease| lease.ends_at)
+    }
+
+    /// When the client gets the next warning.
     pub(super) fn due(&self) -> Option<Timestamp> {
-        self.earliest().map(|lease| match self.warned {
-            Some((exp, at)) if exp == lease.grant.exp => match lease.ends_at.since(at) / 2 {
-                half if half < LAST_WARNING => lease.ends_at,
-                half => at + half,
-            },
-            _ => lease.warns_at,
-        })
+        let lease = self.earliest()?;
+        match self.warned {
+            Some((exp, at)) if exp == lease.grant.exp => {
+                let half = lease.ends_at.since(at) / 2;
+                (half >= LAST_WARNING).then_some(at + half)
+            }
+            _ => Some(lease.warns_at),
+        }
     }
 
     pub(super) fn tick(&mut self, context: &mut Context<'_>) {
         let is_due = self.due().is_some_and(|due| due <= context.now);
-        let Some(lease) = self.earliest().filter(|_| is_due) else {
-            return;
-        };
-        if lease.ends_at <= context.now {
-            let message = "a token has expired; connect again with a new one";
-            context.act(Action::Close(Close::new(
-                CloseReason::TokenExpired,
-                message,
-            )));
-        } else {
-            let exp = lease.grant.exp;
+        if let Some(exp) = self.earliest_exp().filter(|_| is_due) {
             context.send(ServerMessage::TokenExpiring { exp }.frame());
             self.warned = Some((exp, context.now));
         }

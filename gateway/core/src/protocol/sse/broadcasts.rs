@@ -1,6 +1,6 @@
 //! The blocks that all streams share.
 
-use proto::channel::{ChannelKind, ChannelName};
+use proto::channel::ChannelName;
 use proto::publication::Body;
 use proto::surrogates;
 
@@ -52,13 +52,11 @@ fn without_id(broadcast: &Broadcast) -> Encoded {
     fields(broadcast).map_or_else(|| count(broadcast), |fields| Encoded::Frame(fields.into()))
 }
 
-/// The number of members as a whole block. The session decides whether its stream gets it.
+/// The number of members or subscribers as a whole block. The session decides whether its stream gets it.
 fn count(broadcast: &Broadcast) -> Encoded {
     let channel = &broadcast.key.channel;
     match broadcast.content {
-        Content::Count(count) if channel.kind() == ChannelKind::Presence => {
-            Encoded::Parsed(Opaque::new(count_block(channel, count)))
-        }
+        Content::Count(count) => Encoded::Parsed(Opaque::new(count_block(channel, count))),
         _ => Encoded::Nothing,
     }
 }

@@ -34,6 +34,8 @@ pub struct Request {
     pub user: Option<(ChannelName, u64)>,
     /// Whether the data is the whole message, and not only its payload.
     pub envelope: bool,
+    /// Whether it wants the numbers of subscribers. A member gets that of its room anyway.
+    pub counts: bool,
     /// How long its token is valid.
     pub valid_for: Option<Duration>,
 }
@@ -54,6 +56,7 @@ struct EventStream {
     is_at_start: bool,
     /// Whether it is a counted member of its presence channels, which needs a user.
     is_member: bool,
+    wants_counts: bool,
     valid_for: Option<Duration>,
     rewind: Option<Rewind>,
     /// Until the stream is open.
@@ -69,6 +72,7 @@ pub fn session(request: Request) -> Box<dyn Session> {
         rewind,
         user,
         envelope,
+        counts,
         valid_for,
     } = request;
     let channels = Vec::from_iter(authorizations.iter().map(|it| it.channel().clone()));
@@ -90,6 +94,7 @@ pub fn session(request: Request) -> Box<dyn Session> {
         rewind,
         authorizations,
         is_member: user.is_some(),
+        wants_counts: counts,
         user,
         has_new_position: false,
         is_at_start: true,
@@ -154,7 +159,7 @@ impl Session for EventStream {
                 }
                 // A client that resumes does not receive the retained publication. So it must not
                 // have a position before it has that publication.
-                let is_cached_next = acknowledgement.recovered.is_none()
+                let is_cached_next = acknowledgement.recovered != Some(true)
                     && context.rules(acknowledgement.channel).is_cache;
                 if !is_cached_next {
                     self.attached(acknowledgement.channel, context);
@@ -175,7 +180,7 @@ impl Session for EventStream {
                 context.act(Action::Close(close));
             }
             Notice::Advanced { channel, position } => self.set(channel, Some(position)),
-            Notice::Count { channel, count } if channel.kind() == ChannelKind::Presence => {
+            Notice::Count { channel, count } if self.gets_count(channel) => {
                 self.send_count(&super::broadcasts::count_block(channel, count), context);
             }
             Notice::Moving(progress) => context.send(self.last_block(progress).into()),
@@ -193,8 +198,7 @@ impl Session for EventStream {
             return;
         }
         if let Encoded::Parsed(count) = broadcast.encoded(self.body) {
-            return count
-                .get()
+            return (count.get().filter(|_| self.gets_count(channel)))
                 .into_iter()
                 .for_each(|it| self.send_count(it, context));
         }
@@ -208,22 +212,11 @@ impl Session for EventStream {
     }
 
     fn due(&self, activity: &Activity) -> Duration {
-        let ping = until_ping(activity);
-        let expires_at = self.expires_at(activity.opened_at);
-        expires_at.map_or(ping, |at| ping.min(at.since(activity.now)))
+        until_ping(activity)
     }
 
     fn tick(&mut self, context: &mut Context<'_>) {
-        let activity = context.activity();
-        if self
-            .expires_at(activity.opened_at)
-            .is_some_and(|at| activity.now >= at)
-        {
-            context.act(Action::Close(Close::new(
-                CloseReason::TokenExpired,
-                "the token has expired",
-            )));
-        } else if until_ping(&activity).is_zero() {
+        if until_ping(&context.activity()).is_zero() {
             context.release_head();
             // Some libraries take the last `id` of the present connection from every block, even none.
             let lacks_id = self.is_at_start && self.cursor.iter().any(Option::is_some);
@@ -303,11 +296,16 @@ impl EventStream {
         }
     }
 
-    fn send_count(&mut self, block: &SharedFrame, context: &mut Context<'_>) {
-        if self.is_member {
-            self.end_start(context);
-            context.send_shared(block);
+    fn gets_count(&self, channel: &ChannelName) -> bool {
+        match channel.kind() {
+            ChannelKind::Presence => self.is_member,
+            _ => self.wants_counts,
         }
+    }
+
+    fn send_count(&mut self, block: &SharedFrame, context: &mut Context<'_>) {
+        self.end_start(context);
+        context.send_shared(block);
     }
 
     /// Makes the client return soon, and with its latest position.

@@ -37,13 +37,22 @@ pub(super) struct Users {
     proofs: HashMap<ConnectionIndex, Proof>,
     /// The connections that depend on the standings of a shard.
     by_shard: BTreeSet<(ShardId, ConnectionIndex)>,
+    /// The shards of the further ids of a connection. Few have any.
+    of_members: HashMap<ConnectionIndex, Vec<ShardId>>,
     counts: UserCounts,
+}
+
+/// Who ends the connections of a user.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::worker) enum Caller {
+    Backend,
+    Operator,
 }
 
 /// What one connection has proved.
 #[derive(Debug)]
 struct Proof {
-    /// The channel of its user.
+    /// The channel of its user. Only this one counts for the limit.
     user: Option<ChannelName>,
     /// The earliest `iat` of the tokens with a user that it has shown.
     issued_at: u64,
@@ -63,6 +72,32 @@ impl Default for Proof {
     }
 }
 
+impl Users {
+    /// Sets the shards of a connection's user and of its further ids. Returns whether it has more than before.
+    fn set_shards(
+        &mut self,
+        index: ConnectionIndex,
+        own: Option<ShardId>,
+        further: Vec<ShardId>,
+    ) -> bool {
+        let Some(proof) = self.proofs.get_mut(&index) else {
+            return false;
+        };
+        let own_before = std::mem::replace(&mut proof.shard, own);
+        let further_before = self.of_members.remove(&index).unwrap_or_default();
+        for shard in own_before.iter().chain(&further_before) {
+            self.by_shard.remove(&(*shard, index));
+        }
+        let all = own.iter().chain(&further);
+        self.by_shard.extend(all.map(|shard| (*shard, index)));
+        let has_more = own_before.is_none() || further.len() > further_before.len();
+        if !further.is_empty() {
+            self.of_members.insert(index, further);
+        }
+        has_more
+    }
+}
+
 impl<S: io::Write> Clients<S> {
     pub(in crate::worker) fn share_counts(&mut self, counts: UserCounts) {
         self.users.counts = counts;
@@ -71,6 +106,26 @@ impl<S: io::Write> Clients<S> {
     /// Whether a client has shown a token or a signature.
     pub(in crate::worker) fn is_signed(&self, index: ConnectionIndex) -> bool {
         self.users.proofs.contains_key(&index) || self.observer.identity(index).is_signed
+    }
+
+    /// The ids by which a caller reaches a connection, with a disconnect and with a block. A signature can
+    /// give a member any id, so a backend reaches members only if its app says that they are users.
+    pub(in crate::worker) fn users_of(
+        &self,
+        index: ConnectionIndex,
+        caller: Caller,
+    ) -> &[Arc<str>] {
+        let Some(connection) = self.connection(index) else {
+            return &[];
+        };
+        let all = &*self.observer.identity(index).users;
+        if caller == Caller::Operator || connection.app().members_are_users {
+            return all;
+        }
+        let proof = self.users.proofs.get(&index);
+        let user = proof.and_then(|proof| proof.user.as_ref()?.user());
+        let own = all.iter().find(|id| Some(&***id) == user);
+        own.map_or(&[], std::slice::from_ref)
     }
 
     /// A session receives a valid token with a user. It may have been revoked since it was verified.
@@ -112,10 +167,12 @@ impl<S: io::Write> Clients<S> {
 
     /// A client becomes a member. If members are users, its first id names a client without a user.
     pub(super) fn set_member(&mut self, index: ConnectionIndex, id: &str) {
-        if (self.connection(index)).is_some_and(|connection| connection.app().members_are_users)
-            && (self.users.proofs.get(&index)).is_none_or(|proof| proof.user.is_none())
-            && let Ok(user) = ChannelName::of_user(id)
-        {
+        if !(self.users_of(index, Caller::Backend).iter()).any(|known| **known == *id) {
+            return;
+        }
+        if (self.users.proofs.get(&index)).is_some_and(|proof| proof.user.is_some()) {
+            self.judge(index);
+        } else if let Ok(user) = ChannelName::of_user(id) {
             self.set_user(index, &user);
         }
     }
@@ -135,7 +192,9 @@ impl<S: io::Write> Clients<S> {
             return;
         }
         let shard = self.users.proofs.get(&index).and_then(|proof| proof.shard);
-        if shard.is_some_and(|shard| !self.users.standings.is_known(shard, self.now)) {
+        let further = self.users.of_members.get(&index).into_iter().flatten();
+        let is_unknown = |shard: &ShardId| !self.users.standings.is_known(*shard, self.now);
+        if shard.iter().chain(further).any(is_unknown) {
             self.set_suspended(index, true);
         }
     }
@@ -177,10 +236,9 @@ impl<S: io::Write> Clients<S> {
 
     /// A session has ended, or has another user.
     pub(super) fn end_user(&mut self, index: ConnectionIndex, app: &App) {
+        self.deadlines.remove(index);
+        self.users.set_shards(index, None, Vec::new());
         let proof = self.users.proofs.remove(&index).unwrap_or_default();
-        if let Some(shard) = proof.shard {
-            self.users.by_shard.remove(&(shard, index));
-        }
         if let Some(user) = proof.user.filter(|_| proof.is_counted) {
             self.users.counts.leave(&app.channel(user));
         }
@@ -200,24 +258,37 @@ impl<S: io::Write> Clients<S> {
         true
     }
 
-    /// Closes, suspends or resumes a connection, by the standing of its user.
+    /// Closes, suspends or resumes a connection, by the standings of all its ids.
     fn judge(&mut self, index: ConnectionIndex) {
-        let open = self.table.get_mut(index.0 as usize);
-        let open = open.and_then(|client| client.open_mut());
-        let Some((open, proof)) = open.zip(self.users.proofs.get_mut(&index)) else {
+        let Some((connection, proof)) = self.connection(index).zip(self.users.proofs.get(&index))
+        else {
             return;
         };
-        let standings = &self.users.standings;
-        let user = (open.connection.app().revocable_for)
-            .and_then(|_| Some(open.connection.key(proof.user.clone()?)));
-        let shard = user.as_ref().and_then(|user| standings.shard_of(user));
-        let before = std::mem::replace(&mut proof.shard, shard);
-        if let Some(before) = before.filter(|before| shard != Some(*before)) {
-            self.users.by_shard.remove(&(before, index));
-        }
-        self.users.by_shard.extend(shard.map(|it| (it, index)));
-        let issued_at = proof.issued_at;
-        let judged = user.map_or(Ok(()), |user| standings.judge(&user, issued_at, self.now));
+        let (standings, is_revocable) = (
+            &self.users.standings,
+            connection.app().revocable_for.is_some(),
+        );
+        let user = proof.user.as_ref().filter(|_| is_revocable);
+        let ids = user.map_or(&[][..], |_| self.users_of(index, Caller::Backend));
+        let further = ids
+            .iter()
+            .filter(|id| user.and_then(ChannelName::user) != Some(id));
+        let further = further.filter_map(|id| Some(connection.key(ChannelName::of_user(id).ok()?)));
+        let (user, further) = (
+            user.map(|it| connection.key(it.clone())),
+            Vec::from_iter(further),
+        );
+        // A member has shown no token, so only a block concerns it.
+        let issued = user.iter().map(|key| (key, proof.issued_at));
+        let issued = issued.chain(further.iter().map(|key| (key, u64::MAX)));
+        let bars = issued.filter_map(|(key, at)| standings.judge(key, at, self.now).err());
+        let judged = bars
+            .min_by_key(|bar| *bar == Bar::Unknown)
+            .map_or(Ok(()), Err);
+        let shard = user.as_ref().and_then(|key| standings.shard_of(key));
+        let further = further.iter().filter_map(|key| standings.shard_of(key));
+        let further = further.collect();
+        let is_new = self.users.set_shards(index, shard, further);
         let (reason, code, message) = match judged {
             Ok(()) => return self.set_suspended(index, false),
             Err(Bar::Unknown) => return self.set_suspended(index, true),
@@ -233,7 +304,7 @@ impl<S: io::Write> Clients<S> {
             ),
         };
         // The client has only just named its user.
-        if before.is_none() {
+        if is_new {
             let refused = RefusedRequest::new(self.operation(index), code.into(), message);
             self.refuse(index, refused);
         }

@@ -78,6 +78,7 @@ impl<S: io::Write> Clients<S> {
             client.websocket.as_ref().map_or(0, |it| it.bytes())
                 + open.account.as_ref().map_or(0, |account| account.bytes())
                 + open.session.bytes()
+                + self.observer.bytes(index)
         });
         let bytes =
             CONNECTION_BYTES + of_socket as usize + client.output.outbox.overhead() + of_session;

@@ -10,9 +10,10 @@ use std::io;
 use std::sync::Arc;
 
 use proto::channel::{ChannelKey, ChannelName, is_session_channel};
-use proto::console::{Event, Kind, Operation, Subject};
+use proto::console::{Event, Kind, NO_EFFECT, Operation, Subject};
+use proto::id::AppId;
 
-use super::Clients;
+use super::{Caller, Clients};
 use crate::protocol::{Action, Note, Notice, RefusedRequest};
 use crate::worker::{Count, Effect};
 use crate::workers::ConnectionIndex;
@@ -21,7 +22,11 @@ use crate::workers::ConnectionIndex;
 type LabelAndMessage = (&'static str, &'static str);
 
 /// Most users of one connection. It can be another user in each presence channel.
-const USERS_MAX: usize = 16;
+const USERS_MAX: usize = 1_024;
+/// Most of these that operators are shown.
+const SHOWN_USERS_MAX: usize = 16;
+/// The most memory of the id of a user.
+const USER_BYTES: usize = 160;
 /// Most names of libraries that clients share, and the most bytes of each.
 const LIBRARIES_MAX: (usize, usize) = (1_024, 120);
 
@@ -43,7 +48,8 @@ pub struct Remote {
 pub(in crate::worker) struct Identity {
     pub(in crate::worker) address: Option<IpAddr>,
     pub(in crate::worker) library: Option<Arc<str>>,
-    pub(in crate::worker) users: Box<[Arc<str>]>,
+    /// Its user, and the ids that it has had as a member.
+    pub(super) users: Box<[Arc<str>]>,
     pub(in crate::worker) is_traced: bool,
     /// Whether a token, a signature or the backend has allowed one of its subscriptions.
     pub(super) is_signed: bool,
@@ -58,11 +64,19 @@ pub(in crate::worker) struct Identity {
 // Each idle connection pays for this.
 const _: () = assert!(size_of::<Identity>() <= 56);
 
+impl Identity {
+    pub(in crate::worker) fn shown_users(&self) -> Vec<Arc<str>> {
+        self.users.iter().take(SHOWN_USERS_MAX).cloned().collect()
+    }
+}
+
 #[derive(Debug, Default)]
 pub(in crate::worker) struct Observer {
     /// By [`ConnectionIndex`], for at least each open client.
     identities: Vec<Identity>,
     libraries: BTreeSet<Arc<str>>,
+    /// What was said about requests without an effect. Each page of an app would repeat it.
+    noted: BTreeSet<(AppId, &'static str)>,
     pub(in crate::worker) subjects: Vec<Subject>,
     /// Traced deliveries since the last flush, which decides whether they are written.
     pub(in crate::worker) deliveries: Vec<(ConnectionIndex, Event)>,
@@ -94,7 +108,13 @@ impl Observer {
         &self.identities[index.0 as usize]
     }
 
-    pub(in crate::worker) fn set_signed(&mut self, index: ConnectionIndex) {
+    /// The memory of a client's users. The first is part of every connection's.
+    pub(super) fn bytes(&self, index: ConnectionIndex) -> usize {
+        let identity = self.identities.get(index.0 as usize);
+        identity.map_or(0, |it| it.users.len().saturating_sub(1) * USER_BYTES)
+    }
+
+    pub(super) fn set_signed(&mut self, index: ConnectionIndex) {
         self.identities[index.0 as usize].is_signed = true;
     }
 
@@ -148,7 +168,7 @@ impl<S: io::Write> Clients<S> {
             app: Some(connection.app().id.clone()),
             connection: Some(connection.id()),
             opened_at: Some(connection.opened_at().0),
-            users: identity.users.to_vec(),
+            users: identity.shown_users(),
             address: identity.address,
             ..event
         })
@@ -240,6 +260,15 @@ impl<S: io::Write> Clients<S> {
                 index,
                 Event::refusal(Operation::Request, "malformed", &message),
             ),
+            Note::NoEffect(message) => {
+                let app = self.connection(index).map(|it| it.app().id.clone());
+                if app.is_some_and(|app| self.observer.noted.insert((app, message))) {
+                    self.observe(
+                        index,
+                        Event::refusal(Operation::Request, NO_EFFECT, message),
+                    );
+                }
+            }
             Note::Revocation(channel, reason) => {
                 self.observer
                     .revocations
@@ -348,8 +377,15 @@ impl<S: io::Write> Clients<S> {
             return;
         }
         let users = &mut self.observer.identities[index.0 as usize].users;
-        if !users.contains(&user) && users.len() < USERS_MAX {
-            *users = users.iter().cloned().chain([user]).collect();
+        if !users.contains(&user) {
+            let mut all = std::mem::take(users).into_vec();
+            // The newest ids must always be known, or a client could hide behind earlier ones.
+            if all.len() == USERS_MAX {
+                all.remove(SHOWN_USERS_MAX);
+            }
+            all.reserve_exact(1);
+            all.push(user);
+            *users = all.into();
             self.introduce(index, Kind::Identify);
         }
     }
@@ -379,7 +415,7 @@ impl<S: io::Write> Clients<S> {
 
     pub(in crate::worker) fn belongs_to(&self, index: ConnectionIndex, subject: &Subject) -> bool {
         self.connection(index).is_some_and(|connection| {
-            let users = &self.observer.identity(index).users;
+            let users = self.users_of(index, Caller::Operator);
             subject.has_client(&connection.app().id, Some(connection.id()), users)
         })
     }

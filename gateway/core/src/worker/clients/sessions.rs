@@ -3,14 +3,14 @@
 use std::io;
 
 use proto::channel::ChannelKey;
-use proto::outcome::Outcome;
+use proto::outcome::{Operation, Outcome};
 use proto::time::UnixTime;
 
 use super::{Clients, Task, Watchlist};
 use crate::access;
 use crate::access::Authorization;
-use crate::hub::Hub;
-use crate::protocol::{Action, Context, Metric, Notice, Session, Subscriptions};
+use crate::hub::{Hub, Span};
+use crate::protocol::{Action, Context, Metric, Notice, RefusedRequest, Session, Subscriptions};
 use crate::websocket::Message;
 use crate::worker::account::HeldInput;
 use crate::worker::client::Stage;
@@ -34,6 +34,10 @@ impl Subscriptions for HubEntry<'_> {
 
     fn is_pending(&self) -> bool {
         self.hub.is_pending(self.index)
+    }
+
+    fn span(&self, key: &ChannelKey) -> Option<Span> {
+        self.hub.span(self.index, key)
     }
 }
 
@@ -146,6 +150,8 @@ impl<S: io::Write> Clients<S> {
                 self.queue(index, Task::Attend(authorization.channel().clone()))
             }
             Action::Listen(channel) => self.queue(index, Task::Listen(channel)),
+            Action::Filter(channel, encoding) => self.queue(index, Task::Filter(channel, encoding)),
+            Action::AwaitCredential => self.await_credential(index),
             Action::Unsubscribe(channel) => self.queue(index, Task::Unsubscribe(channel, false)),
             Action::Interrupt(channel) => self.queue(index, Task::Unsubscribe(channel, true)),
             Action::Watch {
@@ -174,9 +180,14 @@ impl<S: io::Write> Clients<S> {
                     request,
                 };
                 // The driver sets the time.
-                let order = Authorization::<access::Publish>::from(authorization)
-                    .order(content, UnixTime(0));
-                self.effects.push(Effect::Publish(publisher, order));
+                let authorization = Authorization::<access::Publish>::from(authorization);
+                match authorization.order(content, UnixTime(0)) {
+                    Ok(order) => self.effects.push(Effect::Publish(publisher, order)),
+                    Err(rule) => {
+                        let (outcome, why) = (rule.code().into(), rule.to_string());
+                        self.refuse(index, RefusedRequest::new(Operation::Publish, outcome, why));
+                    }
+                }
             }
             Action::Lookup {
                 question,

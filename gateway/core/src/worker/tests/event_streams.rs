@@ -15,6 +15,7 @@ impl Bench {
 
             user: None,
             envelope: false,
+            counts: false,
             valid_for: None,
         };
         self.admit(app(), sse::session(request))
@@ -105,6 +106,7 @@ fn a_resumed_stream_that_is_not_attached_has_its_position_before_a_ping() {
         rewind: None,
         user: None,
         envelope: false,
+        counts: false,
         valid_for: None,
     };
     let (_, socket) = bench.admit(app(), sse::session(request));
@@ -181,6 +183,7 @@ proptest! {
             rewind: None,
             user: has_user.then(|| (proto::channel::ChannelName::of_user("ann").unwrap(), 0)),
             envelope,
+            counts: false,
             valid_for: None,
         }));
         let key = app().channel(first.parse().unwrap());

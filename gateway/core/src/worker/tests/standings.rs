@@ -45,6 +45,7 @@ impl Bench {
             rewind: None,
             user: Some((user(), 10)),
             envelope: false,
+            counts: false,
             valid_for: None,
         };
         let (_, socket) = self.admit(app, sse::session(request));

@@ -19,6 +19,7 @@ impl Bench {
             rewind: None,
             user: Some((of_user(user).channel, 0)),
             envelope: false,
+            counts: false,
             valid_for: None,
         };
         let (_, stream) = self.admit(app(), sse::session(request));

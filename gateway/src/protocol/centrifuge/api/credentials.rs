@@ -20,7 +20,8 @@ use crate::problem::Problem;
 use crate::protocol::centrifuge::AppPath;
 use crate::request::parameter;
 
-const BY_ID: &str = "without [apps.centrifuge], the server API is at /apps/ID/api, with the app's secret as its key";
+const BY_ID: &str =
+    "the server API of this app is at /apps/ID/api, with the app's secret as its key";
 
 /// The code and the message of a refusal.
 type Refused = (ErrorCode, &'static str);

@@ -58,11 +58,9 @@ pub(crate) async fn orders(
             Err(Denial::Refused(rule)) => (Err(rule), Arc::default()),
             Ok(authorization) => (Ok(authorization), Arc::clone(&event.data)),
         };
-        let authorization = authorization.map_err(|rule| Problem::of_rule(channel, rule))?;
-        orders.push(authorization.order(
-            Content::new(Arc::clone(&event.name), data).excluding(event.exclude),
-            UnixTime(0),
-        ));
+        let content = Content::new(Arc::clone(&event.name), data).excluding(event.exclude);
+        let order = authorization.and_then(|it| it.order(content, UnixTime(0)));
+        orders.push(order.map_err(|rule| Problem::of_rule(channel, rule))?);
     }
     Ok(orders)
 }
@@ -89,13 +87,13 @@ pub(super) fn add_keys(
         order.idempotency = match (own, at) {
             (Some(own), _) => {
                 let body = format!("{}\n{}", event.name, event.data);
-                Some(own.in_channel(&order.key, idempotency::body_digest(body.as_bytes())))
+                Some(own.in_channel(order.key(), idempotency::body_digest(body.as_bytes())))
             }
             (None, Some(at)) => {
-                request.map(|request| request.key.of_event(at, &order.key, request.digest))
+                request.map(|request| request.key.of_event(at, order.key(), request.digest))
             }
             (None, None) => {
-                request.map(|request| request.key.in_channel(&order.key, request.digest))
+                request.map(|request| request.key.in_channel(order.key(), request.digest))
             }
         };
     }

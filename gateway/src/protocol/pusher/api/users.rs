@@ -10,7 +10,7 @@ use axum::http::request::Parts;
 use axum::response::{Json, Response};
 use axum::routing::any;
 use proto::app::App;
-use proto::channel::{ChannelKey, ChannelName};
+use proto::channel::ChannelName;
 use proto::error::ErrorCode;
 use proto::standing::{self, RevokeRequest};
 use proto::time::UnixTime;
@@ -22,7 +22,7 @@ use super::access::{
 };
 use crate::body::{RequestBody, read_body};
 use crate::context::Context;
-use crate::core::access::Manage;
+use crate::core::access::{Authorization, Manage};
 use crate::core::work::Party;
 use crate::problem::Problem;
 use crate::request::parameter;
@@ -111,7 +111,7 @@ async fn authorize(
     [id, user, plain_path]: [&str; 3],
     head: &Parts,
     body: &mut Body,
-) -> Result<(Arc<App>, ChannelKey, RequestBody), Problem> {
+) -> Result<(Arc<App>, Authorization<Manage>, RequestBody), Problem> {
     if head.method != Method::POST {
         return Err(Problem::method_not_allowed("POST"));
     }
@@ -127,6 +127,6 @@ async fn authorize(
     check_body(context, &signed, &body)?;
     let channel = ChannelName::of_user(user)
         .map_err(|invalid| Problem::new(ErrorCode::BadRequest, invalid.to_string()))?;
-    let key = of_backend::<Manage>(context, &app, &channel)?.key().clone();
-    Ok((app, key, body))
+    let user = of_backend(context, &app, &channel)?;
+    Ok((app, user, body))
 }

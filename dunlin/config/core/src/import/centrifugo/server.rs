@@ -8,8 +8,6 @@ use crate::import::Verdict::{Different, NotNeeded};
 use crate::import::{is_host_name, socket_address};
 
 const PORT: u64 = 8_000;
-/// More than one gateway can reach.
-const UNLIMITED: u64 = 10_000_000;
 
 /// The top-level keys. Adds those of the server API and the paths to `[apps.centrifuge]`.
 pub(super) fn settings(old: &mut Lookup, centrifuge: &mut Table) -> Table {
@@ -62,16 +60,7 @@ fn port(old: &mut Lookup, key: &str, to: &str) -> Option<u64> {
 }
 
 fn add_limits(old: &mut Lookup, config: &mut Table) {
-    let lifted = [
-        "connections_per_ip_max",
-        "connects_per_ip_per_s",
-        "messages_per_s",
-        "subscribes_per_s",
-    ];
-    let mut limits: Table = lifted
-        .map(|key| (key.to_owned(), UNLIMITED.into()))
-        .into_iter()
-        .collect();
+    let mut limits = Table::new();
     // The limit of an app would end a client for good.
     put(
         &mut limits,

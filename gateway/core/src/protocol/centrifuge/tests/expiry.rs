@@ -42,12 +42,9 @@ fn an_end_in_the_past_refuses_the_connection() {
 
 #[test]
 fn a_connection_ends_after_its_grace() {
-    let (mut client, _) = Client::try_connect(settings(for_users()), &until(60));
-    assert_eq!(client.harness.due(0), Duration::from_secs(85));
-    for (secs, expected) in [(84, Value::Null), (85, json!(3005))] {
-        client.tick(secs);
-        assert_eq!(client.outcome(), expected, "after {secs} s");
-    }
+    let (client, _) = Client::try_connect(settings(for_users()), &until(60));
+    let end = client.harness.session.expires_at(client.harness.now);
+    assert_eq!(end, Some(client.harness.now + Duration::from_secs(85)));
 }
 
 /// What a proxy answers at 60 s, or `None` for a failure. Then the second at which it is asked again, or

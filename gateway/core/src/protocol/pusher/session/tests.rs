@@ -98,34 +98,6 @@ fn public_channels_need_no_signature_and_private_ones_do() {
 }
 
 #[test]
-fn a_client_that_does_not_authenticate_in_time_is_disconnected() {
-    let mut app = app();
-    app.authentication_timeout = Some(Duration::from_secs(10));
-    let mut silent = client_of(app.clone());
-    assert_eq!(silent.due(4_000), Duration::from_secs(6));
-    assert_eq!(silent.tick(9_999), Response::default());
-    assert_eq!(close_code(&silent.tick(10_000)), Some(4009));
-
-    for (channel, auth, code) in [
-        ("private-room", signature("private-room"), None),
-        ("private-room", "key:00".into(), Some(4009)),
-        ("room", String::new(), Some(4009)),
-    ] {
-        let mut client = client_of(app.clone());
-        subscribe(&mut client, channel, &auth);
-        assert_eq!(close_code(&client.tick(10_000)), code, "{channel}");
-    }
-}
-
-#[test]
-fn a_new_authentication_timeout_spares_connected_clients() {
-    let (mut client, mut app) = (client(), app());
-    app.authentication_timeout = Some(Duration::from_secs(1));
-    client.connection.set_app(Arc::new(app), Timestamp(0));
-    assert_eq!(client.tick(2_000), Response::default());
-}
-
-#[test]
 fn the_channel_of_a_user_needs_a_sign_in() {
     assert_refused(
         &subscribe(&mut client(), "#server-to-user-a", "key:00"),
