@@ -22,6 +22,9 @@
 /** @typedef {import("pusher-js").Channel} Channel */
 /** @typedef {{ status?: number, error?: string }} Failure */
 
+/** How long the backend may take for a signature or a token. */
+const BACKEND_MS = 15_000;
+
 /**
  * Makes a Pusher client resume its subscriptions. Returns it, with the method `subscribeFrom`.
  *
@@ -155,7 +158,7 @@ function repeatFailures(pusher) {
     if (data?.message?.startsWith("signing in:")) repeatLater("sign-in", { status: 401, error: data.message });
   });
 
-  const authenticate = pusher.config.userAuthenticator;
+  const authenticate = withDeadline(pusher.config.userAuthenticator);
   pusher.config.userAuthenticator = (request, done) =>
     authenticate(request, (error, data) => {
       if (error) repeatLater("sign-in", /** @type {Failure} */ (error));
@@ -164,7 +167,7 @@ function repeatFailures(pusher) {
 
   /** @type {number | undefined} That of the handler's error, which pusher-js leaves out of its event. */
   let status;
-  const authorize = pusher.config.channelAuthorizer;
+  const authorize = withDeadline(pusher.config.channelAuthorizer);
   pusher.config.channelAuthorizer = (request, done) =>
     authorize(request, (error, data) => {
       status = /** @type {Failure | null} */ (error)?.status;
@@ -191,13 +194,34 @@ function repeatFailures(pusher) {
 }
 
 /**
+ * Turns a request that the backend never answers into a failure.
+ *
+ * @template Request, Data
+ * @param {(request: Request, done: (error: Error | null, data: Data | null) => void) => void} ask
+ * @returns {(request: Request, done: (error: Error | null, data: Data | null) => void) => void}
+ */
+function withDeadline(ask) {
+  return (request, done) => {
+    const timer = setTimeout(() => {
+      done(new Error("the backend has not answered in time"), null);
+      done = () => {};
+    }, BACKEND_MS);
+    ask(request, (error, data) => {
+      clearTimeout(timer);
+      done(error, data);
+    });
+  };
+}
+
+/**
  * A refusal is final if the server or the backend has given it a status from 400 to 499. A token that is too
- * old is not, because the next one can be valid. Your own handler can set `status` on its error.
+ * old is not, because the next one can be valid. Nor is the 404 of a proxy that lacks a route during a
+ * deployment. Your own handler can set `status` on its error.
  *
  * @param {Failure} failure
  */
 function isFinal({ status = 0, error = "" } = {}) {
-  const isTemporary = [408, 429].includes(status) || /has expired|is revoked|not valid yet|try again/.test(error);
+  const isTemporary = [404, 408, 429].includes(status) || /has expired|is revoked|not valid yet|try again/.test(error);
   return status >= 400 && status < 500 && !isTemporary;
 }
 

@@ -21,6 +21,7 @@ const SILENCE_MS = 60_000;
  * @param {string | URL | (() => string | URL | Promise<string | URL>)} url A function is called for each connection.
  * @param {{ token?: () => string | Promise<string> }} [options] `token` is called at the start, and
  *   when the server no longer accepts the last token. Other reconnects cost the backend nothing.
+ *   An error of `token` with the `status` 401 or 403 is a refusal too.
  */
 export function resume(url, { token: newToken } = {}) {
   const stream = Object.assign(new EventTarget(), {
@@ -92,7 +93,11 @@ export function resume(url, { token: newToken } = {}) {
 
   (async () => {
     while (!isClosed) {
-      await read().catch(() => {});
+      await read().catch((error) => {
+        if (![401, 403].includes(error?.status)) return;
+        emit("refused", error.message);
+        stream.close();
+      });
       clearTimeout(silence);
       emit("error");
       // At random, so that clients do not all return at once.

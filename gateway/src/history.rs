@@ -19,6 +19,7 @@ use crate::callers::{self, all_left};
 use crate::core::access::{Authorization, Manage, ReadHistory, Subscribe};
 use crate::core::history::Rewound;
 use crate::core::work::Party;
+use crate::rounds::Rounds;
 use crate::work::{Reservation, SharedLedger};
 use crate::{answers, mesh};
 
@@ -35,6 +36,7 @@ pub(crate) struct Histories {
     pages: Arc<Callers<HistoryPage>>,
     rewinds: Arc<Callers<Rewound>>,
     answers: SharedLedger,
+    rounds: Rounds,
 }
 
 /// The room of a page is free when the last caller has taken it. A busy worker can take long for that.
@@ -46,8 +48,10 @@ impl Histories {
         book: watch::Receiver<Arc<RuleBook>>,
         reads: IntCounter,
         answers: SharedLedger,
+        rounds: Rounds,
     ) -> Self {
         Self {
+            rounds,
             answers,
             mesh,
             book,
@@ -139,8 +143,7 @@ impl Histories {
             let (histories, callers) = (self.clone(), Arc::clone(callers));
             // A task, because the first caller may leave.
             tokio::spawn(async move {
-                // Callers that were woken together ask together.
-                tokio::task::yield_now().await;
+                histories.rounds.gather(&read.key).await;
                 while let Some(mut waiting) = callers.take(&read) {
                     // A crowd shares the page of a rewind, and its room. Other callers have reserved theirs.
                     let mut room = histories.answers.reservation(&read.key.app, Party::Clients);

@@ -83,6 +83,8 @@ mod recorder;
 mod request;
 #[expect(clippy::disallowed_methods, reason = "shell: waits for clients")]
 mod restart;
+#[expect(clippy::disallowed_methods, reason = "shell: waits for the next round")]
+mod rounds;
 #[expect(
     clippy::disallowed_methods,
     reason = "shell: accepts, waits and spawns"

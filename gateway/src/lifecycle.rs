@@ -199,12 +199,14 @@ async fn serve(
         config.outbox.total_bytes_max / core::work::OUTBOX_SHARE,
         &budget,
     );
+    let rounds = crate::rounds::Rounds::new();
     let (histories, tokens) = (
         Histories::new(
             mesh.handle(),
             book.clone(),
             metrics.history_reads.clone(),
             answers.clone(),
+            rounds.clone(),
         ),
         Tokens::new(mesh.standings(), Arc::clone(&metrics)),
     );
@@ -261,7 +263,7 @@ async fn serve(
         admission: mesh.admission(),
         users,
         histories,
-        members: crate::members::Members::new(mesh.handle(), answers.clone()),
+        members: crate::members::Members::new(mesh.handle(), answers.clone(), rounds),
         tokens: tokens.clone(),
         format,
         book,

@@ -3,10 +3,8 @@
 //! Equal questions [share](callers) the answer. For a list that is its encoded form, with one room for
 //! all callers. So the owner's work does not grow with the viewers of a channel.
 
-use std::collections::HashSet;
 use std::hash::Hash;
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use proto::channel::ChannelKey;
@@ -15,18 +13,16 @@ use proto::id::ConnectionId;
 use proto::message::{ChannelCounts, QueryAnswer, QueryKind};
 use proto::presence::{Member, MembersPage};
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep_until};
 
 use crate::answers::AnswerRoom;
 use crate::callers::{self, all_left};
 use crate::core::work::Party;
 use crate::mesh;
+use crate::rounds::Rounds;
 use crate::work::{NoRoom, SharedLedger};
 
 /// The memory of a member in an answer, without its user.
 const MEMBER_BYTES: usize = 32;
-/// The time between two rounds of the questions in a room with counted members.
-const ROUND: Duration = Duration::from_millis(250);
 
 type Callers<Q, T> = callers::Callers<Q, Result<T, Unanswered>>;
 
@@ -37,28 +33,7 @@ pub(crate) struct Members {
     answers: SharedLedger,
     numbers: Arc<Callers<QueryKind, QueryAnswer>>,
     lists: Arc<Callers<List, Bytes>>,
-    first_round: Instant,
-    crowded: Arc<Mutex<Crowded>>,
-}
-
-/// The channels in which a counted member has asked, in one round and in the round before.
-#[derive(Debug, Default)]
-struct Crowded {
-    round: u64,
-    channels: [HashSet<ChannelKey>; 2],
-}
-
-impl Crowded {
-    fn check(&mut self, key: &ChannelKey, round: u64, is_counted: bool) -> bool {
-        for _ in (self.round..round).take(self.channels.len()) {
-            self.channels = [HashSet::new(), std::mem::take(&mut self.channels[0])];
-        }
-        self.round = self.round.max(round);
-        if is_counted {
-            self.channels[0].insert(key.clone());
-        }
-        self.channels.iter().any(|all| all.contains(key))
-    }
+    pub(crate) rounds: Rounds,
 }
 
 /// What callers must agree on to share a list.
@@ -92,32 +67,22 @@ impl From<NoRoom> for Unanswered {
 }
 
 impl Members {
-    pub(crate) fn new(mesh: mesh::Handle, answers: SharedLedger) -> Self {
+    pub(crate) fn new(mesh: mesh::Handle, answers: SharedLedger, rounds: Rounds) -> Self {
         Self {
             mesh,
             answers,
             numbers: Arc::default(),
             lists: Arc::default(),
-            first_round: Instant::now(),
-            crowded: Arc::default(),
-        }
-    }
-
-    /// In a channel in which counted members ask, returns for all callers at once. So they share their
-    /// questions, even if they arrive one at a time.
-    pub(crate) async fn await_round(&self, key: &ChannelKey, is_counted: bool) {
-        let round = self.first_round.elapsed().div_duration_f64(ROUND).ceil();
-        let is_crowded = (self.crowded.lock())
-            .unwrap_or_else(PoisonError::into_inner)
-            .check(key, round as u64, is_counted);
-        if is_crowded {
-            sleep_until(self.first_round + ROUND.mul_f64(round)).await;
+            rounds,
         }
     }
 
     /// The numbers of a channel's users and subscribers.
     pub(crate) async fn counts(&self, key: &ChannelKey) -> Result<ChannelCounts, Unanswered> {
-        match self.number(QueryKind::Channel { key: key.clone() }).await? {
+        match self
+            .number(key, QueryKind::Channel { key: key.clone() })
+            .await?
+        {
             QueryAnswer::Channel(counts) => Ok(counts),
             _ => Err(ErrorCode::Unavailable.into()),
         }
@@ -125,9 +90,13 @@ impl Members {
 
     /// The number of a channel's listed connections.
     pub(crate) async fn connections(&self, key: &ChannelKey) -> Result<u32, Unanswered> {
-        let (gateway, number, key) = (u64::MAX, u64::MAX, key.clone());
+        let (gateway, number) = (u64::MAX, u64::MAX);
         let after = Some(ConnectionId { gateway, number });
-        Ok(page_of(self.number(QueryKind::Members { key, after }).await?)?.count)
+        let beyond_all = QueryKind::Members {
+            key: key.clone(),
+            after,
+        };
+        Ok(page_of(self.number(key, beyond_all).await?)?.count)
     }
 
     /// The listed connections of a channel, encoded.
@@ -156,7 +125,7 @@ impl Members {
             all.truncate(most);
             Ok(room.encode(move || encode(&list, all)).await)
         };
-        self.share(&self.lists, list, read).await
+        self.share(&self.lists, list.key.clone(), list, read).await
     }
 
     /// The ids of a channel's listed users, and whether these are all its members, encoded.
@@ -189,17 +158,18 @@ impl Members {
             let is_complete = is_complete && this.counts(&key).await?.counted == 0;
             Ok(room.encode(move || encode(ids, is_complete)).await)
         };
-        self.share(&self.lists, list, read).await
+        self.share(&self.lists, list.key.clone(), list, read).await
     }
 
-    async fn number(&self, what: QueryKind) -> Result<QueryAnswer, Unanswered> {
+    async fn number(&self, key: &ChannelKey, what: QueryKind) -> Result<QueryAnswer, Unanswered> {
         let ask = |this: Self, what| async move { Ok(this.mesh.query(None, what).await?) };
-        self.share(&self.numbers, what, ask).await
+        self.share(&self.numbers, key.clone(), what, ask).await
     }
 
     async fn share<Q, T, F>(
         &self,
         callers: &Arc<Callers<Q, T>>,
+        key: ChannelKey,
         question: Q,
         ask: impl Fn(Self, Q) -> F + Send + 'static,
     ) -> Result<T, Unanswered>
@@ -213,8 +183,7 @@ impl Members {
             let (this, callers) = (self.clone(), Arc::clone(callers));
             // A task, because the first caller may leave.
             tokio::spawn(async move {
-                // Callers that were woken together ask together.
-                tokio::task::yield_now().await;
+                this.rounds.gather(&key).await;
                 while let Some(mut waiting) = callers.take(&question) {
                     let result = tokio::select! {
                         biased;
@@ -241,24 +210,5 @@ fn page_of(answer: QueryAnswer) -> Result<MembersPage, ErrorCode> {
     match answer {
         QueryAnswer::Members(page) => Ok(page),
         _ => Err(ErrorCode::Unavailable),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn listed_members_wait_only_just_after_a_counted_one_has_asked() {
-        let key = |name: &str| ChannelKey {
-            app: "a".parse().unwrap(),
-            channel: name.parse().unwrap(),
-        };
-        let mut crowded = Crowded::default();
-        assert!(!crowded.check(&key("large"), 7, false));
-        assert!(crowded.check(&key("large"), 7, true));
-        assert!(!crowded.check(&key("small"), 7, false));
-        let later = [8, 9].map(|round| crowded.check(&key("large"), round, false));
-        assert_eq!(later, [true, false]);
     }
 }

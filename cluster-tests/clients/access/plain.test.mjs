@@ -5,6 +5,8 @@ import { spawn } from "node:child_process";
 import { readFileSync, readdirSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
+import { Centrifuge } from "centrifuge";
+import WebSocket from "ws";
 import { checkDescription, description, faults } from "../openapi.mjs";
 import { now, run, test } from "../tokens/support.mjs";
 import { Place, SHOP, api, argument, connect, patiently, table, token } from "./servers.mjs";
@@ -241,4 +243,18 @@ test("a claim and a key that cannot work are named", async (t) => {
 test("bare_paths of the app lets its table move a path", async (t) => {
   const own = await server(t, table(SHOP, `bare_paths = true\n${MIGRATED}paths = { api = "/internal" }`));
   assert.equal((await post(own, "/internal/publish", "api-key")).status, 200);
+});
+
+test("centrifuge-js returns with 1,000 channels in one message, and a command still has 64 KiB", async (t) => {
+  const own = await server(t, `[limits]\nmessages_per_s = 10000\nsubscribes_per_s = 10000\n${table(SHOP)}`);
+  const url = `ws://${own.at.host}/app/${SHOP.key}/connection/websocket`;
+  const client = new Centrifuge(url, { token: token(ALL), websocket: WebSocket });
+  t.after(() => client.disconnect());
+  const all = Array.from({ length: 1_000 }, (_, at) => client.newSubscription(`private-${"x".repeat(80)}-${at}`));
+  for (const subscription of all) subscription.subscribe();
+  client.connect();
+  await patiently("all subscriptions", () => all.every(({ state }) => state === "subscribed"));
+  const wire = await connect(t, own, ALL);
+  await wire.ask({ subscribe: { channel: "a", data: "x".repeat(70_000) } });
+  assert.equal(await closed(wire), 1009);
 });

@@ -11,7 +11,7 @@ import { test } from "./support.mjs";
 const ALL = { sub: "7", subscribe: ["*"] };
 const failing = (status) => () => Promise.reject(Object.assign(new Error("no token"), { status }));
 const signing = (claims, app) => async () => token({ ...ALL, ...claims }, app);
-const TEMPORARY = { "no answer": failing(), "status 502": failing(502), "status 429": failing(429), "an expired token": signing({ exp: 1 }) };
+const TEMPORARY = { "no answer": failing(), "status 502": failing(502), "status 404": failing(404), "status 429": failing(429), "an expired token": signing({ exp: 1 }) };
 const FINAL = { "status 403": failing(403), "a wrong signature": signing({}, { ...SHOP, secret: "another" }), "a token for other channels": signing({ subscribe: [] }) };
 
 /** A page whose backend answers with `page.fetchToken`. */
@@ -50,5 +50,11 @@ test("both files try again after a passing failure, and only then", async (t) =>
     await sleep(2_000);
     assert.equal(page.asked, 1, what);
   });
-  await Promise.all([...passing, ...lasting]);
+  const refused = new Promise((resolve) => resumeStream(`${own.at}app/${SHOP.key}/sse?channel=private-a`, { token: failing(403) }).addEventListener("refused", resolve));
+  const stalled = pusherPage(t, own, () => new Promise(() => {}));
+  const failed = new Promise((resolve) => stalled.client.subscribe("private-a").bind("pusher:subscription_error", resolve));
+  await Promise.all([...passing, ...lasting, refused]);
+  stalled.fetchToken = signing();
+  assert.match((await failed).error, /not answered in time/);
+  await patiently("the subscription after a stalled backend", () => stalled.client.channel("private-a").subscribed);
 });

@@ -1,5 +1,6 @@
 //! A live event in one room, during which servers fail.
 
+use std::collections::BTreeMap;
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -171,6 +172,20 @@ async fn requests_per_s(cluster: &Cluster, time: Duration) -> Result<[f64; 2]> {
     let observer = Observer::start(cluster, &[&owner(cluster).await?]).await?;
     pace(time).await;
     let all = observer.requests().await?;
-    let of_room = all.iter().filter(|it| format!("{it:?}").contains(ROOM));
-    Ok([of_room.count(), all.len()].map(|count| count as f64 / time.as_secs_f64()))
+    let mut kinds = BTreeMap::<String, usize>::new();
+    for text in all
+        .iter()
+        .map(|it| format!("{it:?}"))
+        .filter(|it| it.contains(ROOM))
+    {
+        // The kind of a query follows that word.
+        let words = text.split(|c: char| !c.is_alphabetic());
+        let names = words.filter(|it| it.starts_with(char::is_uppercase));
+        let kind = names
+            .take(if text.starts_with("Query") { 4 } else { 1 })
+            .collect();
+        *kinds.entry(kind).or_default() += 1;
+    }
+    println!("  the owner's requests about the room in {time:?}: {kinds:?}");
+    Ok([kinds.values().sum(), all.len()].map(|count| count as f64 / time.as_secs_f64()))
 }

@@ -33,6 +33,8 @@ pub use negotiation::Negotiation;
 
 /// Maximum size of a client's message, both before and after inflating.
 pub const MESSAGE_BYTES_MAX: usize = 64 * 1_024;
+/// The same for a message with several commands. centrifuge-js repeats all its subscriptions in one.
+pub const BATCH_BYTES_MAX: usize = 512 * 1_024;
 /// Maximum size of the reason in a close frame (RFC 6455, 5.5).
 const REASON_BYTES_MAX: usize = 123;
 /// Maximum size of a frame's header, without a mask.
@@ -149,6 +151,11 @@ impl WebSocket {
             awaits_close: false,
             failed: false,
         }
+    }
+
+    /// Lets messages have [`BATCH_BYTES_MAX`].
+    pub fn accept_batches(&mut self) {
+        self.filter.accepts_batches = true;
     }
 
     /// Takes bytes from the socket. Appends the bytes to write (pongs, the answer to a close frame)

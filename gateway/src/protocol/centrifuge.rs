@@ -200,7 +200,7 @@ impl Shell {
             Ask::PresenceStats(authorization) => authorization.key(),
             _ => unreachable!("it is no read"),
         };
-        context.members.await_round(key, question.is_of_crowd).await;
+        context.members.rounds.wait(key, question.is_of_crowd).await;
         let mut room = AnswerRoom::new(&context.answers, &question.app.id, Party::Clients);
         match &question.ask {
             Ask::History(authorization, request, most) => {

@@ -44,6 +44,11 @@ impl RefusalLog {
         let is_new = logged.len() < MESSAGES_MAX && !logged.contains_key(message);
         if is_new {
             logged.insert(Arc::clone(message), now);
+            if logged.len() == MESSAGES_MAX {
+                tracing::warn!(
+                    "further refusals are left out for up to {PAUSE:?}; the console has them"
+                );
+            }
         }
         is_new
     }

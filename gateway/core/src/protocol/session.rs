@@ -115,6 +115,9 @@ pub struct Profile {
     pub transport: Transport,
     /// Whether the client may send binary frames. If not, one ends the connection.
     pub accepts_binary: bool,
+    /// Whether a message may have [more bytes](crate::websocket::BATCH_BYTES_MAX), because it can have many
+    /// commands. The session then limits each command.
+    pub accepts_batches: bool,
     /// Whether the client connects again after it was refused during a restart. Other clients are
     /// admitted, and disconnected when the gateway stops.
     pub retries_after_refusal: bool,
@@ -136,6 +139,7 @@ impl Profile {
     pub const WEBSOCKET: Self = Self {
         transport: Transport::WebSocket,
         accepts_binary: false,
+        accepts_batches: false,
         retries_after_refusal: true,
         accepts_itself: false,
         delays_commands: false,

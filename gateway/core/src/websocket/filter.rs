@@ -11,7 +11,7 @@ use tungstenite::error::{CapacityError, ProtocolError};
 use tungstenite::protocol::frame::FrameHeader;
 use tungstenite::protocol::frame::coding::{Data, OpCode};
 
-use super::{Compressed, Event, MESSAGE_BYTES_MAX, Message};
+use super::{BATCH_BYTES_MAX, Compressed, Event, MESSAGE_BYTES_MAX, Message};
 
 const HEADER_BYTES_MAX: usize = 14;
 /// RFC 6455, 5.5.
@@ -29,6 +29,7 @@ pub(super) struct Filter {
     message: Option<Incomplete>,
     /// Whether the client may send compressed messages.
     compresses: bool,
+    pub(super) accepts_batches: bool,
     /// Whether messages are dropped, because the connection is being closed.
     discards: bool,
 }
@@ -63,14 +64,18 @@ pub(super) enum Piece<'a> {
 }
 
 impl Incomplete {
-    fn finish(self) -> Result<Event, Error> {
+    fn finish(self, bytes_max: usize) -> Result<Event, Error> {
         let Self {
             is_text,
             is_compressed,
             payload,
         } = self;
         Ok(match (is_compressed, is_text) {
-            (true, _) => Event::Compressed(Compressed { is_text, payload }),
+            (true, _) => Event::Compressed(Compressed {
+                is_text,
+                payload,
+                bytes_max,
+            }),
             (false, true) => Event::Message(Message::Text(String::from_utf8(payload)?)),
             (false, false) => Event::Message(Message::Binary(payload.into())),
         })
@@ -112,7 +117,7 @@ impl Filter {
                     let message = self.message.take_if(|_| *is_final);
                     self.payload = None;
                     if let Some(message) = message.filter(|_| !self.discards) {
-                        return Ok(Some(Piece::Whole(message.finish()?)));
+                        return Ok(Some(Piece::Whole(message.finish(self.bytes_max())?)));
                     }
                 }
                 _ if input.is_empty() => return Ok(None),
@@ -144,6 +149,13 @@ impl Filter {
         }
     }
 
+    fn bytes_max(&self) -> usize {
+        match self.accepts_batches {
+            true => BATCH_BYTES_MAX,
+            false => MESSAGE_BYTES_MAX,
+        }
+    }
+
     /// Returns a complete header, the length of its payload, and its own size.
     fn read_header(
         &mut self,
@@ -164,10 +176,11 @@ impl Filter {
     }
 
     fn begin_frame(&mut self, header: &FrameHeader, length: u64) -> Result<Payload, Error> {
-        let check_size = |size: u64| match size > MESSAGE_BYTES_MAX as u64 {
+        let max_size = self.bytes_max();
+        let check_size = |size: u64| match size > max_size as u64 {
             true => Err(Error::Capacity(CapacityError::MessageTooLong {
                 size: size as usize,
-                max_size: MESSAGE_BYTES_MAX,
+                max_size,
             })),
             false => Ok(length as u32),
         };

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use miniz_oxide::inflate::TINFLStatus;
 use miniz_oxide::inflate::core::{DecompressorOxide, decompress, inflate_flags};
 
-use super::{MESSAGE_BYTES_MAX, Message};
+use super::Message;
 use crate::protocol::{Close, CloseReason};
 
 /// Blocks of one message. With its least memory, zlib makes about 520 of the largest message.
@@ -30,6 +30,8 @@ const END: &[u8] = b"\0\0\0\xff\xff\x01\0\0\xff\xff";
 pub struct Compressed {
     pub(super) is_text: bool,
     pub(super) payload: Vec<u8>,
+    /// The limit after inflating.
+    pub(super) bytes_max: usize,
 }
 
 impl Compressed {
@@ -50,17 +52,17 @@ pub struct Inflated {
 
 /// The decompressor of a worker, and its output. It has no memory until it is first used.
 #[derive(Default)]
-pub struct Inflater(Option<(Box<DecompressorOxide>, Box<[u8]>)>);
+pub struct Inflater(Option<(Box<DecompressorOxide>, Vec<u8>)>);
 
 impl Inflater {
     /// Inflates a message. It cannot refer to bytes of an earlier message.
     ///
     /// # Errors
     /// The reason for which the connection must be closed. Inflating stops at the first byte beyond
-    /// [`MESSAGE_BYTES_MAX`].
+    /// the limit.
     pub fn inflate(&mut self, compressed: Compressed) -> Result<Inflated, Close> {
         let sent = compressed.bytes();
-        let (bytes, blocks) = self.inflate_payload(compressed.payload)?;
+        let (bytes, blocks) = self.inflate_payload(compressed.payload, compressed.bytes_max)?;
         let growth = bytes.len().saturating_sub(sent);
         let cost = (growth / BYTES_PER_COMMAND + blocks / BLOCKS_PER_COMMAND) as u32;
         let message = if compressed.is_text {
@@ -74,14 +76,20 @@ impl Inflater {
     }
 
     /// Returns the bytes, and the number of blocks.
-    fn inflate_payload(&mut self, mut input: Vec<u8>) -> Result<(&[u8], usize), Close> {
+    fn inflate_payload(
+        &mut self,
+        mut input: Vec<u8>,
+        bytes_max: usize,
+    ) -> Result<(&[u8], usize), Close> {
         if input.is_empty() {
             return Ok((&[], 0));
         }
         input.extend_from_slice(&END[1..]);
-        let (state, buffer) = self
-            .0
-            .get_or_insert_with(|| (Box::default(), vec![0; MESSAGE_BYTES_MAX + 1].into()));
+        let (state, buffer) = self.0.get_or_insert_default();
+        if buffer.len() <= bytes_max {
+            *buffer = vec![0; bytes_max + 1];
+        }
+        let buffer = &mut buffer[..=bytes_max];
         state.init();
         let invalid = |cause| Err(refusal(CloseReason::ProtocolError, cause));
         let (mut rest, mut length) = (&input[..], 0);
@@ -89,8 +97,8 @@ impl Inflater {
             let (status, read, written) = decompress(state, rest, buffer, length, FLAGS);
             (rest, length) = (&rest[read..], length + written);
             match status {
-                _ if length > MESSAGE_BYTES_MAX => {
-                    let cause = format!("inflates to more than {MESSAGE_BYTES_MAX} bytes");
+                _ if length > bytes_max => {
+                    let cause = format!("inflates to more than {bytes_max} bytes");
                     return Err(refusal(CloseReason::TooLarge, &cause));
                 }
                 TINFLStatus::BlockBoundary => {}
@@ -121,12 +129,14 @@ fn refusal(reason: CloseReason, cause: &str) -> Close {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::websocket::MESSAGE_BYTES_MAX;
     use crate::websocket::tests::deflated;
 
     fn inflate(inflater: &mut Inflater, payload: &[u8]) -> Result<Message, CloseReason> {
         let message = Compressed {
             is_text: true,
             payload: payload.to_vec(),
+            bytes_max: MESSAGE_BYTES_MAX,
         };
         let inflated = inflater.inflate(message).map_err(|close| close.reason)?;
         Ok(inflated.message)
@@ -195,6 +205,7 @@ mod tests {
             let message = Compressed {
                 is_text: true,
                 payload,
+                bytes_max: MESSAGE_BYTES_MAX,
             };
             let inflated = Inflater::default().inflate(message);
             inflated

@@ -173,13 +173,17 @@ impl<S: io::Write> Clients<S> {
                 let Profile {
                     transport,
                     accepts_itself,
+                    accepts_batches,
                     ..
                 } = session.profile();
                 self.count(Count::Connected(app.id.clone(), transport));
                 self.last_id.number += WORKERS_MAX as u64;
                 let connection = Connection::new(self.last_id, app, &self.config.limits, now);
                 let stage = Stage::Open(OpenClient::new(connection, session));
-                let client = Client::new(socket, transport, compresses, output, stage);
+                let mut client = Client::new(socket, transport, compresses, output, stage);
+                if let Some(websocket) = client.websocket.as_mut().filter(|_| accepts_batches) {
+                    websocket.accept_batches();
+                }
                 let index = self.insert(hub, client, head);
                 self.observe_open(index, remote);
                 if !accepts_itself {

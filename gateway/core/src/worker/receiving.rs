@@ -242,9 +242,6 @@ impl<S: io::Write> Reader<'_, S> {
             return;
         }
         self.clients.count(Count::Invalid(close.reason.label()));
-        if close.reason == CloseReason::TooLarge {
-            self.clients.count(Count::Limited(Limiter::MessageSize));
-        }
         self.clients.close(self.index, &close);
     }
 }

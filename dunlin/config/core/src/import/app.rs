@@ -128,15 +128,13 @@ pub(super) fn convert(
     fields: &Fields,
     import: &mut Import,
 ) -> Result<Value, String> {
-    let is_reverb = server == Server::Reverb;
     let mut app = json!({
-        "client_events": is_reverb,
-        "client_events_per_s": 0,
-        "connections_scope": if is_reverb { "gateway" } else { "cluster" },
-        "payload_bytes_max": if server == Server::Sockudo { PAYLOAD_BYTES_LIMIT } else { PAYLOAD_BYTES_DEFAULT },
+        "client_events": false,
+        "connections_scope": "cluster",
+        "payload_bytes_max": PAYLOAD_BYTES_DEFAULT,
     });
-    if is_reverb {
-        app["members_are_users"] = true.into();
+    for (key, value, _) in super::defaults::of_conversion(server) {
+        app[key] = value;
     }
     let stated = |field: &str| fields.get(field).map(|(_, value)| text(value));
     let timeout = stated("activitytimeout").and_then(|secs| secs.parse().ok());

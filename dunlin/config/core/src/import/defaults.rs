@@ -1,6 +1,7 @@
 //! Where a default of Dunlin differs from that of the old server, `dunlin import` writes the old one. A
 //! server that starts from the variables of another keeps its own.
 
+use proto::app::PAYLOAD_BYTES_LIMIT;
 use serde_json::{Value, json};
 
 use super::{Import, Server, differences};
@@ -34,6 +35,37 @@ fn of(server: Server) -> Vec<(Setting, &'static str)> {
     all
 }
 
+/// The defaults that each converted app starts with, also in a server that starts from the variables of another.
+pub(super) fn of_conversion(server: Server) -> Vec<(&'static str, Value, &'static str)> {
+    let unlimited = ("client_events_per_s", json!(0), "it has no such limit");
+    match server {
+        Server::Centrifugo => Vec::new(),
+        Server::Soketi => vec![unlimited],
+        Server::Sockudo => vec![
+            unlimited,
+            (
+                "payload_bytes_max",
+                json!(PAYLOAD_BYTES_LIMIT),
+                "it has no such limit, and this is the largest value",
+            ),
+        ],
+        Server::Reverb => vec![
+            unlimited,
+            ("client_events", json!(true), "clients may send events"),
+            (
+                "connections_scope",
+                json!("gateway"),
+                "each server counts its own connections",
+            ),
+            (
+                "members_are_users",
+                json!(true),
+                "the id of a member names a user",
+            ),
+        ],
+    }
+}
+
 impl Import {
     /// Writes the defaults of the old server that its settings have not replaced, and lists what differs.
     pub(super) fn add_defaults(&mut self, server: Server) {
@@ -63,6 +95,12 @@ impl Import {
             }
             if is_written {
                 self.defaults.push(format!("{path} = {value}: {why}"));
+            }
+        }
+        let first_app = self.config.get("apps").and_then(|apps| apps.get(0));
+        for (key, value, why) in of_conversion(server) {
+            if first_app.is_some_and(|app| app[key] == value) {
+                self.defaults.push(format!("apps.{key} = {value}: {why}"));
             }
         }
         self.differences = differences::of(server, &self.config.clone().into());

@@ -150,7 +150,11 @@ fn only_the_import_writes_the_defaults_of_the_old_server_and_it_lists_each() {
         assert_eq!(config["apps"][0]["subscription_count"], true);
         let limits = config["limits"].as_object().unwrap();
         assert!(limits["messages_per_s"].as_u64() > Some(1_000_000));
-        for key in limits.keys() {
+        for key in limits
+            .keys()
+            .map(String::as_str)
+            .chain(["client_events_per_s"])
+        {
             assert!(
                 import.defaults.iter().any(|line| line.contains(key)),
                 "{key}"

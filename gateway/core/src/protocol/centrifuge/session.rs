@@ -25,11 +25,11 @@ use super::{Form, Refusal};
 use crate::access::{Caller, Principal, Proof};
 use crate::broadcast::Broadcast;
 use crate::protocol::{
-    Acknowledgement, Action, Activity, Close, Context, Farewell, Frame, Metric, Notice, Opaque,
-    Profile, RequestId, Session, Transport,
+    Acknowledgement, Action, Activity, Close, CloseReason, Context, Farewell, Frame, Metric,
+    Notice, Opaque, Profile, RequestId, Session, Transport,
 };
 use crate::token::Grant;
-use crate::websocket::PING;
+use crate::websocket::{MESSAGE_BYTES_MAX, PING};
 
 /// What the session needs of the HTTP request that opens the connection.
 #[derive(Debug, Clone, Default)]
@@ -156,6 +156,7 @@ impl Session for Centrifuge {
         Profile {
             transport: self.form.transport(),
             accepts_binary: true,
+            accepts_batches: !self.form.is_unidirectional(),
             retries_after_refusal: self.form != Form::UniEvents,
             accepts_itself: true,
             delays_commands: true,
@@ -193,6 +194,13 @@ impl Session for Centrifuge {
         let bytes = frame.bytes();
         let decoded = (self.form.decode(bytes))
             .and_then(|(command, rest)| Some((RequestId(command.id), Request::of(command)?, rest)));
+        let size = bytes.len() - decoded.as_ref().map_or(0, |(.., rest)| *rest);
+        if size > MESSAGE_BYTES_MAX {
+            let why = format!("a command has {size} bytes, and may have {MESSAGE_BYTES_MAX}");
+            context.count(Metric::Malformed);
+            context.act(Action::Close(Close::new(CloseReason::TooLarge, why)));
+            return None;
+        }
         let Some((id, request, rest)) = decoded else {
             context.count(Metric::Malformed);
             self.disconnect(disconnect::BAD_REQUEST.into(), context);
@@ -220,7 +228,7 @@ impl Session for Centrifuge {
                 context,
             );
         }
-        (rest > 0).then(|| frame.after(bytes.len() - rest))
+        (rest > 0).then(|| frame.after(size))
     }
 
     fn is_keepalive(&self, frame: Frame<'_>) -> bool {

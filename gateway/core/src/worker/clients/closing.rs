@@ -11,6 +11,7 @@ use super::memory::Size;
 use super::{Clients, Departure, Task, Turns};
 use crate::connection::Connection;
 use crate::hub::Hub;
+use crate::limits::Limiter;
 use crate::protocol::{Close, CloseReason, Farewell};
 use crate::worker::account::Account;
 use crate::worker::client::{OpenClient, Stage};
@@ -29,6 +30,9 @@ const LOGGED_CHANNELS: usize = 8;
 impl<S: io::Write> Clients<S> {
     /// Sends the reason for the end to a client, and nothing after it.
     pub(in crate::worker) fn close(&mut self, index: ConnectionIndex, close: &Close) {
+        if close.reason == CloseReason::TooLarge {
+            self.count(Count::Limited(Limiter::MessageSize));
+        }
         self.close_as(index, close, close.reason.label());
     }
 
