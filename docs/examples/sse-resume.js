@@ -30,7 +30,7 @@ export function resume(url, { token: newToken } = {}) {
       request.abort();
     },
   });
-  let lastEventId = "", token = "", attempt = 0, isClosed = false;
+  let lastEventId = "", token = "", attempt = 0, isClosed = false, wasOpen = false;
   /** @type {AbortController} */
   let request;
   /** @type {ReturnType<typeof setTimeout> | undefined} */
@@ -75,13 +75,16 @@ export function resume(url, { token: newToken } = {}) {
     if (isUnknownApp || [400, 401, 403, 409].includes(response.status)) {
       const answer = await response.text();
       // A provider may return its stored token, and after a revocation new ones are refused for some seconds.
+      // But a backend whose first five tokens have all expired makes them wrongly.
+      const isTooOld = answer.includes('"expired_token"') && (wasOpen || attempt < 4);
       const hasNext = newToken || typeof url === "function";
-      if (hasNext && /"(revoked|expired)_token"|not valid yet/.test(answer)) return void (token = "");
+      if (hasNext && (isTooOld || /"revoked_token"|not valid yet/.test(answer))) return void (token = "");
       emit("refused", answer);
       return stream.close();
     }
     if (!response.body || !response.headers.get("content-type")?.startsWith("text/event-stream")) return request.abort();
     attempt = 0;
+    wasOpen = true;
     emit("open");
     const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
     for (let rest = "", piece; !(piece = await reader.read()).done; expectData()) {

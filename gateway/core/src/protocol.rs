@@ -39,7 +39,7 @@ pub use note::Note;
 pub use notice::{Acknowledgement, Notice, Progress};
 pub use opaque::Opaque;
 pub use refusing::RefusedRequest;
-pub use session::{Frame, Profile, RequestId, Session, Transport};
+pub use session::{Frame, GetsCached, Messages, Profile, RequestId, Session, Transport};
 pub(crate) use shared_frame::Coding;
 pub use shared_frame::SharedFrame;
 

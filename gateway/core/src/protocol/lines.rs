@@ -22,7 +22,7 @@ use proto::time::Timestamp;
 use super::keepalive::Keepalive;
 use super::{
     Action, Activity, Close, CloseReason, Context, Encoded, Encoder, Encoding, Farewell, Frame,
-    Notice, Opaque, Profile, RequestId, Session, Subscription,
+    Messages, Notice, Opaque, Profile, RequestId, Session, Subscription,
 };
 use crate::access::{Caller, Principal, Proof};
 use crate::broadcast::Broadcast;
@@ -76,7 +76,7 @@ impl Session for LinesSession {
 
     fn profile(&self) -> Profile {
         Profile {
-            accepts_binary: true,
+            messages: Messages::Any,
             ..Profile::WEBSOCKET
         }
     }

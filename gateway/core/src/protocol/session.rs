@@ -113,11 +113,8 @@ pub trait Session: fmt::Debug + Send {
 pub struct Profile {
     /// How the client is connected.
     pub transport: Transport,
-    /// Whether the client may send binary frames. If not, one ends the connection.
-    pub accepts_binary: bool,
-    /// Whether a message may have [more bytes](crate::websocket::BATCH_BYTES_MAX), because it can have many
-    /// commands. The session then limits each command.
-    pub accepts_batches: bool,
+    /// What the client may send. Anything else ends the connection.
+    pub messages: Messages,
     /// Whether the client connects again after it was refused during a restart. Other clients are
     /// admitted, and disconnected when the gateway stops.
     pub retries_after_refusal: bool,
@@ -126,9 +123,8 @@ pub struct Profile {
     pub accepts_itself: bool,
     /// Whether commands above the message rate wait. If not, they are ignored.
     pub delays_commands: bool,
-    /// Whether a new subscriber of a cache channel is sent its retained publication. For the clients of an
-    /// app from Centrifugo, `cache-` is an ordinary name.
-    pub gets_cached: bool,
+    /// When a subscriber of a cache channel is sent its retained publication.
+    pub gets_cached: GetsCached,
     /// Whether its app is part of the protocol, so that changes of the configured apps do not
     /// concern it.
     pub has_builtin_app: bool,
@@ -138,12 +134,11 @@ impl Profile {
     /// A WebSocket of a configured app, with text frames.
     pub const WEBSOCKET: Self = Self {
         transport: Transport::WebSocket,
-        accepts_binary: false,
-        accepts_batches: false,
+        messages: Messages::Text,
         retries_after_refusal: true,
         accepts_itself: false,
         delays_commands: false,
-        gets_cached: true,
+        gets_cached: GetsCached::AtStart,
         has_builtin_app: false,
     };
 
@@ -153,6 +148,28 @@ impl Profile {
         retries_after_refusal: false,
         ..Self::WEBSOCKET
     };
+}
+
+/// The messages of a WebSocket that a session takes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Messages {
+    /// Only text.
+    Text,
+    /// Text or binary.
+    Any,
+    /// Also [larger ones](crate::websocket::BATCH_BYTES_MAX) with many commands. The session limits each command.
+    Batches,
+}
+
+/// When a client gets the retained publication of a cache channel.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum GetsCached {
+    /// For the clients of an app from Centrifugo, `cache-` is an ordinary name.
+    Never,
+    /// With a new subscription. Outside presence channels, its programs rely on a gap that comes alone.
+    AtStart,
+    /// Also when it cannot resume.
+    AlsoAfterGap,
 }
 
 /// How a client is connected.

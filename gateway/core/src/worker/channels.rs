@@ -24,7 +24,7 @@ use crate::broadcast::{Broadcast, View};
 use crate::edge;
 use crate::fanout::{Fanout, Slice};
 use crate::hub::{Hub, Role, SubscribeOptions, Subscribed, Unfollowed};
-use crate::protocol::{Acknowledgement, Notice, Recover, Subscription};
+use crate::protocol::{Acknowledgement, GetsCached, Notice, Recover, Subscription};
 use crate::retained::Retained;
 use crate::step::{Delay, FollowId};
 use crate::workers::{ConnectionIndex, WorkerId};
@@ -416,7 +416,8 @@ impl Channels {
         position: Position,
         broadcast: Option<&Broadcast>,
     ) {
-        let gets_cached = |open: &mut OpenClient| open.session.profile().gets_cached;
+        let gets_cached =
+            |open: &mut OpenClient| open.session.profile().gets_cached != GetsCached::Never;
         match broadcast {
             Some(cached) if position.offset < cached.position().offset => {
                 return clients.notify(&self.hub, index, Notice::CachedLater(&key.channel));

@@ -25,7 +25,9 @@ use crate::budget::Budget;
 use crate::connection::Connection;
 use crate::hub::Hub;
 use crate::output::Output;
-use crate::protocol::{Action, Encoded, Encoding, Farewell, Profile, Subscription, Transport};
+use crate::protocol::{
+    Action, Encoded, Encoding, Farewell, Messages, Profile, Subscription, Transport,
+};
 use crate::websocket::{Deflater, Inflater};
 use crate::workers::{ConnectionIndex, WORKERS_MAX, WorkerId};
 
@@ -173,7 +175,7 @@ impl<S: io::Write> Clients<S> {
                 let Profile {
                     transport,
                     accepts_itself,
-                    accepts_batches,
+                    messages,
                     ..
                 } = session.profile();
                 self.count(Count::Connected(app.id.clone(), transport));
@@ -181,7 +183,11 @@ impl<S: io::Write> Clients<S> {
                 let connection = Connection::new(self.last_id, app, &self.config.limits, now);
                 let stage = Stage::Open(OpenClient::new(connection, session));
                 let mut client = Client::new(socket, transport, compresses, output, stage);
-                if let Some(websocket) = client.websocket.as_mut().filter(|_| accepts_batches) {
+                if let Some(websocket) = client
+                    .websocket
+                    .as_mut()
+                    .filter(|_| messages == Messages::Batches)
+                {
                     websocket.accept_batches();
                 }
                 let index = self.insert(hub, client, head);

@@ -12,7 +12,7 @@ use super::clients::{CLIENT_CLOSED, Clients, Task};
 use crate::connection::Excess;
 use crate::hub::Hub;
 use crate::limits::Limiter;
-use crate::protocol::{Close, CloseReason, Frame, Notice, RefusedRequest};
+use crate::protocol::{Close, CloseReason, Frame, Messages, Notice, RefusedRequest};
 use crate::websocket::{Compressed, Event, Inflated, Message};
 use crate::workers::ConnectionIndex;
 
@@ -77,7 +77,7 @@ impl<S: io::Write> Reader<'_, S> {
             }
         };
         let session = &self.clients.open_mut(self.index)?.session;
-        if matches!(message, Message::Binary(_)) && !session.profile().accepts_binary {
+        if matches!(message, Message::Binary(_)) && session.profile().messages == Messages::Text {
             let cause = "binary frames are not part of the protocol; send text";
             self.reject(Close::new(CloseReason::Unsupported, cause));
             return None;

@@ -18,6 +18,7 @@ use crate::branches;
 use crate::broadcast::Broadcast;
 use crate::history::Rewound;
 use crate::hub::{Recipient, ResumeBatch, ResumeOutcome, ResumedSubscriber, Role};
+use crate::protocol::GetsCached;
 use crate::step::Resumption;
 use crate::workers::ConnectionIndex;
 
@@ -231,6 +232,8 @@ impl<S: io::Write> Delivery<'_, S> {
     ) {
         let broadcast = [Arc::new(Broadcast::gap(key.clone(), gap))];
         let mut counts = Counts::default();
+        // Counted members get the cached event as listed ones do.
+        let is_room = self.channels.rules(key).presence.is_some();
         for subscriber in subscribers {
             self.clients
                 .count(Count::ResumedWithGap(key.clone(), gap.reason));
@@ -250,9 +253,10 @@ impl<S: io::Write> Delivery<'_, S> {
                 subscriber.cursor,
                 &broadcast[0],
             );
-            // A client that cannot resume begins like a new one.
-            if !subscriber.told {
-                let index = subscriber.recipient.connection;
+            let index = subscriber.recipient.connection;
+            let open = self.clients.open_mut(index).filter(|_| !subscriber.told);
+            let gets_cached = open.map(|open| open.session.profile().gets_cached);
+            if gets_cached.is_some_and(|when| is_room || when == GetsCached::AlsoAfterGap) {
                 (self.channels).send_kept(self.clients, index, key, gap.latest);
             }
         }

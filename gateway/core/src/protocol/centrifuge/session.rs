@@ -25,8 +25,8 @@ use super::{Form, Refusal};
 use crate::access::{Caller, Principal, Proof};
 use crate::broadcast::Broadcast;
 use crate::protocol::{
-    Acknowledgement, Action, Activity, Close, CloseReason, Context, Farewell, Frame, Metric,
-    Notice, Opaque, Profile, RequestId, Session, Transport,
+    Acknowledgement, Action, Activity, Close, CloseReason, Context, Farewell, Frame, GetsCached,
+    Messages, Metric, Notice, Opaque, Profile, RequestId, Session, Transport,
 };
 use crate::token::Grant;
 use crate::websocket::{MESSAGE_BYTES_MAX, PING};
@@ -155,12 +155,17 @@ impl Session for Centrifuge {
     fn profile(&self) -> Profile {
         Profile {
             transport: self.form.transport(),
-            accepts_binary: true,
-            accepts_batches: !self.form.is_unidirectional(),
+            messages: match self.form.is_unidirectional() {
+                true => Messages::Any,
+                false => Messages::Batches,
+            },
             retries_after_refusal: self.form != Form::UniEvents,
             accepts_itself: true,
             delays_commands: true,
-            gets_cached: self.is_ordinary,
+            gets_cached: match self.is_ordinary {
+                true => GetsCached::AlsoAfterGap,
+                false => GetsCached::Never,
+            },
             ..Profile::WEBSOCKET
         }
     }
