@@ -162,7 +162,15 @@ async fn cause(fault: Fault, servers: &mut Servers) -> Result<f64> {
 }
 
 async fn owner(cluster: &Cluster) -> Result<String> {
-    let shown = Cluster::inspect_channel(&cluster.node("n1").admin, ROOM).await?;
+    let inspect = || Cluster::inspect_channel(&cluster.node("n1").admin, ROOM);
+    let mut shown = inspect().await;
+    // While the clients of a killed gateway return, the cores are too busy for a prompt answer.
+    for _ in 0..5 {
+        if shown.is_err() {
+            shown = inspect().await;
+        }
+    }
+    let shown = shown?;
     Ok(shown["owner"]["id"].as_str().context("an owner")?.into())
 }
 
