@@ -7,6 +7,8 @@ use cluster_tests::eventually;
 use cluster_tests::process::Dev;
 use serde_json::{Value, json};
 
+use super::rooms::of_backend;
+
 /// The cursor of an event block.
 fn id(block: &str) -> Result<String> {
     let line = block.lines().find_map(|line| line.strip_prefix("id: "));
@@ -257,16 +259,19 @@ async fn many_returning_clients_cost_the_owner_one_request() -> Result<()> {
         cursors.push(data(&mut first).await?.1);
     }
     drop(first);
-    eventually("the channel has no followers", async || {
-        let channels = metric(&server, "dunlin_active_channels", &[]).await.ok()?;
-        (channels == 0.0).then_some(())
-    })
-    .await;
+    // The gateway tells the owner with a request, which must not count below.
+    let is_empty = async || (of_backend(&server, "a").await?["occupied"] == false).then_some(());
+    eventually("the owner knows that the channel is empty", is_empty).await;
     let recovered = async || metric(&server, "dunlin_recoveries_total", &["recovered"]).await;
-    let requests = async || {
-        let labels = ["kind=\"request\""];
-        metric(&server, "dunlin_bus_messages_published_total", &labels).await
+    let published = async |kind| {
+        let label = format!("kind=\"{kind}\"");
+        metric(&server, "dunlin_bus_messages_published_total", &[&label]).await
     };
+    let requests = async || published("request").await;
+    // Nor must the request with which a new gateway greets the node, on a tick after the node's first beat.
+    let beats = published("beat").await?;
+    let has_ticked = async || (published("beat").await.ok()? >= beats + 4.0).then_some(());
+    eventually("the gateway has greeted the node", has_ticked).await;
     let (before, sent_before) = (recovered().await?, requests().await?);
     let mut streams = Vec::new();
     for cursor in cursors.iter().cycle().take(200) {

@@ -114,7 +114,7 @@ async fn event(client: &mut Pusher, name: &str) -> Result<Value> {
 
 /// What the backend learns at a path below the room's.
 #[expect(clippy::disallowed_methods, reason = "shell: dates a request")]
-async fn of_backend(gateway: &Dev, path: &str) -> Option<Value> {
+pub(super) async fn of_backend(gateway: &Dev, path: &str) -> Option<Value> {
     let path = format!("/apps/app-id/channels/{path}");
     let query = signed_query("GET", &path, "", SECRET, UnixTime::now());
     Some(

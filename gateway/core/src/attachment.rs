@@ -135,7 +135,7 @@ impl Attachment {
         self.leave_at = None;
         self.stream.followers.insert(worker, follow);
         if let Some(counting) = &mut self.counting {
-            counting.set(worker, 1, false);
+            counting.add(worker);
         }
         self.confirm_followers(steps);
         self.update_members(steps);

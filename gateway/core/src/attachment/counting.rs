@@ -17,6 +17,8 @@ const TRANSIENT_BURST: Duration = Duration::from_secs(1);
 pub(crate) struct Counting {
     /// Each worker that follows the channel.
     by_worker: Vec<(WorkerId, u32)>,
+    /// Whether workers report their subscribers. If not, the owner only needs to know whether there are any.
+    is_reported: bool,
     /// The members of this gateway beyond the list.
     pub(super) counted: u32,
     /// The subscribers and counted members of this gateway that the owner has; `None`: it is unknown.
@@ -72,7 +74,16 @@ impl Counting {
 
     /// Whether the owner may have other numbers than this gateway.
     pub(super) fn is_outdated(&self) -> bool {
-        self.stated != Some((self.local(), self.counted))
+        let needed = |count: u32| {
+            if self.is_reported {
+                count
+            } else {
+                count.min(1)
+            }
+        };
+        self.stated.is_none_or(|(subscribers, counted)| {
+            needed(subscribers) != needed(self.local()) || counted != self.counted
+        })
     }
 
     /// Whether the owner may take the channel as empty here.
@@ -80,7 +91,14 @@ impl Counting {
         self.stated.is_none_or(|(subscribers, _)| subscribers == 0)
     }
 
+    /// A worker has its first subscriber.
+    pub(super) fn add(&mut self, worker: WorkerId) {
+        self.by_worker.push((worker, 1));
+    }
+
+    /// A worker has reported its subscribers.
     pub(super) fn set(&mut self, worker: WorkerId, count: u32, needs_sum: bool) {
+        self.is_reported = true;
         if needs_sum && !self.needs_sum {
             // Only a join asks for the sum.
             (self.stated, self.needs_sum) = (None, true);
@@ -126,5 +144,20 @@ impl Overflow {
             self.busy_until = Some(busy_until + self.interval);
         }
         is_admitted
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn further_workers_cost_a_join_only_if_workers_report_their_subscribers() {
+        let [first, second] = [0, 1].map(WorkerId);
+        let mut counting = Counting::new([first].into_iter(), Some(1));
+        counting.add(second);
+        assert!(!counting.is_outdated());
+        counting.set(first, 1, false);
+        assert!(counting.is_outdated());
     }
 }
