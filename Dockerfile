@@ -3,8 +3,8 @@
 FROM rust:1.95.0-bookworm AS build
 WORKDIR /source
 COPY . .
-RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/source/target \
-    scripts/image --folder /image
+# Without cache mounts, which need the plugin buildx.
+RUN scripts/image --folder /image
 
 FROM scratch
 COPY --from=build /image/system/ /

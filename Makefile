@@ -12,7 +12,7 @@ OLDER ?= 0.3.0
 PROFILE ?= release
 
 .PHONY: help dev cluster check only test test-all test-rest nightly verify installation prerequisites programs docs performance
-.PHONY: rest rest-processes rest-simulation nightly-tests
+.PHONY: rest rest-processes rest-simulation nightly-tests portable
 .PHONY: lint lint-rust lint-other audit fix profiling measured sim revealing reproduce chaos soak released-clients day fuzz bars bars-wss bars-centrifuge bars-history compare bench packages release from-source packages-test image kubernetes screenshots
 
 help:
@@ -24,6 +24,7 @@ help:
 	@echo 'make test-all    make test, then make test-rest; this is what CI runs'
 	@echo 'make test-rest   install tools, then run linters, browsers, SDKs, databases, proxies, the chart and faults'
 	@echo 'make nightly     the slow tests that CI runs only at night'
+	@echo 'make portable    make test on Linux, with the code that macOS uses'
 	@echo 'make verify  all of these tests; installs nothing and changes no source file'
 	@echo 'make lint    run only the linters'
 	@echo 'make docs    build the manual as a site in target/docs; check its links'
@@ -87,6 +88,9 @@ only:
 test:
 	@scripts/test
 
+portable:
+	RUSTFLAGS='--cfg dunlin_portable' CARGO_TARGET_DIR='$(target)/portable' scripts/test
+
 test-all:
 	scripts/prerequisites check
 	$(MAKE) test
@@ -146,6 +150,7 @@ lint:
 lint-rust:
 	$(cargo) clippy $(workspace) --all-targets -- -D warnings
 	RUSTDOCFLAGS='-D warnings' $(cargo) doc $(workspace) --no-deps
+	MAKEFLAGS= scripts/macos check
 
 lint-other:
 	cargo fmt --all --check

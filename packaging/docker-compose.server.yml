@@ -7,6 +7,9 @@ name: dunlin-server
 services:
   dunlin:
     image: ${DUNLIN_IMAGE:-dunlin:0.3.0}
+    # In a clone, a missing image is built. Elsewhere, load it first.
+    build: ..
+    pull_policy: missing
     command: server
     environment:
       DUNLIN_CONFIG: /config/dunlin.toml

@@ -8,6 +8,8 @@ name: dunlin
 
 x-dunlin: &dunlin
   image: ${DUNLIN_IMAGE:-dunlin:0.3.0}
+  # The service `certs` gets the image for all.
+  pull_policy: never
   read_only: true
   restart: unless-stopped
   stop_grace_period: 60s
@@ -55,6 +57,9 @@ services:
     restart: unless-stopped
   certs:
     <<: *dunlin
+    # In a clone, a missing image is built. Elsewhere, load it first.
+    build: ..
+    pull_policy: missing
     restart: "no"
     command: certs cluster /certs n1 n2 n3
     volumes: ["certs:/certs"]

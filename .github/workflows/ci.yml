@@ -12,3 +12,10 @@ jobs:
       - uses: actions/checkout@v4
       - uses: ./.github/actions/prerequisites
       - run: .ci/run
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v4
+      - run: brew install nats-server
+      - run: make test

@@ -11,6 +11,12 @@ jobs:
       - uses: actions/checkout@v4
       - uses: ./.github/actions/prerequisites
       - run: make nightly
+  portable:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+      - run: make portable
   soak:
     runs-on: ubuntu-24.04
     timeout-minutes: 300

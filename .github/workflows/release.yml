@@ -21,6 +21,16 @@ jobs:
         run: test -e "target/packages/dunlin-${GITHUB_REF_NAME#v}.tgz"
       - uses: actions/upload-artifact@v4
         with: { name: packages, path: target/packages }
+  macos:
+    if: github.event_name != 'release'
+    runs-on: macos-15
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v4
+      - run: scripts/macos archive
+      - run: tar -xzf target/packages/*-macos-arm64.tar.gz -C target && target/dunlin-*/dunlin --version
+      - uses: actions/upload-artifact@v4
+        with: { name: macos, path: target/packages }
   install:
     needs: build
     strategy:
@@ -44,14 +54,15 @@ jobs:
           fi
       - run: sudo --preserve-env=PREVIOUS scripts/packages-test
   draft:
-    needs: install
+    needs: [install, macos]
     if: github.ref_type == 'tag'
     runs-on: ubuntu-24.04
     permissions: { contents: write }
     steps:
       - uses: actions/checkout@v4
       - uses: actions/download-artifact@v4
-        with: { name: packages, path: target/packages }
+        with: { merge-multiple: true, path: target/packages }
+      - run: cd target/packages && sha256sum -- *-macos-* >>SHA256SUMS
       - env:
           GH_TOKEN: ${{ github.token }}
         run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes-file CHANGELOG.md target/packages/*

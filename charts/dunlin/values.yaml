@@ -379,6 +379,10 @@ metrics:
   podMonitor: false
   # Whether to create a PrometheusRule with all alerts, which needs the Prometheus operator.
   prometheusRule: false
+  # Where the people on call read docs/operating/alerts.md; each alert then links to its section.
+  runbookUrl: ""
+  # The address of Grafana; each alert then links to its dashboard.
+  grafanaUrl: ""
   # Whether to create a ConfigMap for each Grafana dashboard.
   dashboards: false
   # Time between two scrapes.

@@ -14,8 +14,11 @@ function(config)
       annotations: {
         summary: alert.summary,
         description: '%s First step: %s' % [alert.meaning, alert.first],
-        runbook_url: '%s#%s' % [config.runbooks, std.asciiLower(alert.name)],
-        dashboard_url: config.grafana + alert.dashboard,
+        local anchor = '#' + std.asciiLower(alert.name),
+        runbook: 'docs/operating/alerts.md' + anchor,
+        dashboard: alert.dashboard,
+        [if config.runbooks != '' then 'runbook_url']: config.runbooks + anchor,
+        [if config.grafana != '' then 'dashboard_url']: config.grafana + alert.dashboard,
       },
     },
   };

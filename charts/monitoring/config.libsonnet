@@ -8,10 +8,10 @@
   // Values of the label `job`.
   jobs: { gateway: 'dunlin-gateway', node: 'dunlin-node' },
 
-  // Where the people on call read docs/operating/alerts.md. The anchor of the alert is appended.
-  runbooks: 'https://dunlin.example/operating/alerts.md',
-  // Grafana. The uid of the dashboard is appended.
-  grafana: 'https://grafana.example/d/',
+  // Where the people on call read docs/operating/alerts.md. If it is set, each alert links to its section.
+  runbooks: '',
+  // Grafana, such as 'https://grafana.example.com/d/'. If it is set, each alert links to its dashboard.
+  grafana: '',
 
   // Service levels over 30 days.
   slos: {

@@ -17,8 +17,10 @@ local rule(r) = lines([
     '        annotations:',
     '          summary: ' + block(r.annotations.summary, '            '),
     '          description: ' + block(r.annotations.description, '            '),
-    '          runbook_url: ' + r.annotations.runbook_url,
-    '          dashboard_url: ' + r.annotations.dashboard_url,
+  ] + [
+    '          ' + name + ': ' + r.annotations[name]
+    for name in ['runbook', 'runbook_url', 'dashboard', 'dashboard_url']
+    if std.objectHas(r.annotations, name)
   ] else []
 ));
 

@@ -11,6 +11,7 @@ import { json } from "node:stream/consumers";
 import { test } from "node:test";
 import { promisify } from "node:util";
 import { Machine, chart, copy, decoded, find, objects, read, render, run, temporary, withoutHelm } from "./chart.mjs";
+import { refusals } from "./kubernetes/network-policy.mjs";
 
 const withHelm = (title, body) => test(title, { skip: withoutHelm }, body);
 const withDunlin = (title, body) => test(title, { skip: withoutHelm || (!(process.env.DUNLIN && process.env.NATS_SERVER) && "DUNLIN and NATS_SERVER are not set") }, body);
@@ -333,4 +334,59 @@ withHelm("as a dependency, the chart follows its parent", async (t) => {
   const images = new Set(podsOf(all).map(({ containers }) => containers[0].image));
   assert.deepEqual(images, new Set(["mirror.example.com/example/dunlin:1", "mirror.example.com/nats:2"]));
   for (const { kind, metadata } of all) assert.deepEqual([metadata.namespace, metadata.labels.team], ["2026", "007"], kind);
+});
+
+withHelm("each Job has a deadline beyond its own wait", async () => {
+  const jobs = (await objects({ values: { ...SCALED, "hooks.finishUpgrade": true } })).filter(({ kind }) => kind === "Job");
+  assert.equal(jobs.length, 7);
+  for (const job of jobs) {
+    const wait = Number(containerOf(job).args.join(" ").match(/--wait-s=(\d+)/)?.[1] ?? 0);
+    assert.equal(job.spec.activeDeadlineSeconds, wait + 600, job.metadata.name);
+  }
+});
+
+withHelm("every TCP port declares its protocol to a service mesh", async () => {
+  const OPAQUE = "config.linkerd.io/opaque-ports";
+  const all = await objects();
+  const ports = all.filter(({ kind }) => kind === "Service").flatMap(({ spec }) => spec.ports).filter(({ protocol }) => protocol !== "UDP");
+  assert.deepEqual(Object.fromEntries(ports.map(({ port, appProtocol }) => [port, appProtocol])), { 80: "http", 4222: "tcp", 6222: "tcp", 9611: "http" });
+  assert.ok(ports.every(({ appProtocol }) => appProtocol));
+  const ofPods = (rendered) => find(rendered, "StatefulSet", "nats").spec.template.metadata.annotations[OPAQUE];
+  assert.deepEqual([find(all, "Service", "nats").metadata.annotations[OPAQUE], ofPods(all)], ["4222,6222", "4222,6222"]);
+  assert.equal(ofPods(await objects({ values: { "nats.podAnnotations": { [OPAQUE]: "1-9999" } } })), "1-9999");
+});
+
+withHelm("alerts have links only to the addresses of the values", async () => {
+  const links = async (values) => {
+    const { groups } = find(await objects({ values: { "metrics.prometheusRule": true, ...values } }), "PrometheusRule", "rules").spec;
+    const alerts = groups.flatMap(({ rules }) => rules).filter(({ alert }) => alert);
+    return alerts.map(({ annotations }) => Object.values(annotations).filter((text) => /^https?:/.test(text)));
+  };
+  assert.deepEqual((await links({})).flat(), []);
+  const all = await links({ "metrics.runbookUrl": "https://wiki.example.com/alerts", "metrics.grafanaUrl": "https://example.com/grafana/" });
+  assert.deepEqual(all[0], ["https://example.com/grafana/d/dunlin-overview", "https://wiki.example.com/alerts#dunlindown"]);
+  assert.ok(all.every(({ length }) => length === 2));
+});
+
+withHelm("connections are held against the network policies", async () => {
+  const all = await objects({ values: { "networkPolicy.egress": true } });
+  const policies = all.filter(({ kind }) => kind === "NetworkPolicy");
+  const pod = (kind, name) => find(all, kind, name).spec.template;
+  const [gateway, node, nats, hook] = [pod("Deployment", "gateway"), pod("StatefulSet", "node"), pod("StatefulSet", "nats"), pod("Job", "node-check")];
+  const stranger = { metadata: { labels: { app: "shop" } }, spec: { containers: [] } };
+  for (const [from, to, protocol, port, expected] of [
+    [gateway, nats, "TCP", 4222, []],
+    [node, node, "UDP", 7601, []],
+    [hook, node, "TCP", 9611, []],
+    [stranger, gateway, "TCP", 6001, []],
+    [undefined, gateway, "TCP", 6001, []],
+    [gateway, undefined, "UDP", 53, []],
+    [stranger, nats, "TCP", 4222, ["Ingress"]],
+    [gateway, nats, "TCP", 6222, ["Ingress"]],
+    [gateway, node, "UDP", 7601, ["Ingress"]],
+    [undefined, node, "TCP", 9611, ["Ingress"]],
+    [gateway, stranger, "TCP", 80, ["Egress"]],
+  ]) {
+    assert.deepEqual(refusals(policies, { from, to, protocol, port }), expected, `${JSON.stringify(from?.metadata.labels)} to ${port}`);
+  }
 });

@@ -237,6 +237,8 @@ const CONDITIONS = {
   "networkPolicy.gatewayEgress": { "networkPolicy.egress": true },
   "metrics.interval": { "metrics.podMonitor": true },
   "metrics.labels": { "metrics.podMonitor": true },
+  "metrics.runbookUrl": { "metrics.prometheusRule": true },
+  "metrics.grafanaUrl": { "metrics.prometheusRule": true },
   "metrics.dashboardLabels": { "metrics.dashboards": true },
 };
 /** Other values than the default, where no general rule finds one. */
@@ -263,6 +265,8 @@ const CHANGED = {
   "nats.urls": ["nats://b:4222"],
   "nats.users": { gateway: "x", node: "y" },
   "metrics.interval": "1m",
+  "metrics.runbookUrl": "https://example.com",
+  "metrics.grafanaUrl": "https://example.com",
   openshift: true,
   "gateway.rebalance": "all",
   "gateway.http2": false,

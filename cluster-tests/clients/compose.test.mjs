@@ -66,11 +66,20 @@ test("the cluster also starts with nothing but DUNLIN_APPS", { skip: withoutBala
   await verify([project.published(6001), project.published(6002)], "7:k:s");
 });
 
+test("both Compose files build the image that their services use", { skip: withoutCompose }, async () => {
+  for (const file of ["docker-compose.server.yml", "docker-compose.yml"]) {
+    const own = Object.values((await configuration(file, variables)).services).filter(({ image }) => image.startsWith("dunlin:"));
+    assert.deepEqual(own.flatMap(({ build }) => (build ? [join(build.context, "/")] : [])), [join(repository, "/")], file);
+    assert.ok(own.every(({ build, pull_policy: policy }) => (build ? policy === "missing" : policy === "never")), file);
+  }
+});
+
 const dockerfile = readFileSync(join(repository, "Dockerfile"), "utf8");
 
 test("the Dockerfile has no problems, and uses the toolchain of the repository", () => {
   assert.deepEqual(validate(dockerfile).map(({ message }) => message), []);
   assert.equal(validate(dockerfile.replace("USER", "USR")).length, 1, "a misspelt instruction is found");
+  assert.doesNotMatch(dockerfile, /^(RUN --|COPY --link|# *syntax=)|<</m, "the builder without buildx knows all instructions");
   const [, toolchain] = readFileSync(join(repository, "rust-toolchain.toml"), "utf8").match(/channel = "(.*)"/);
   assert.ok(dockerfile.includes(`FROM rust:${toolchain}-`));
 });
@@ -90,7 +99,7 @@ test("the instructions of the Dockerfile give the files and settings of `make im
   const list = async (file) => (await run("tar", "--list", "--verbose", "--numeric-owner", "--file", file))
     .trim().split("\n").map((line) => line.split(/ +/).toSpliced(3, 2).join(" ")).filter((line) => !line.endsWith(" ./"));
 
-  const [, script, output] = dockerfile.match(/^ +(scripts\/image --folder) (\S+)$/m);
+  const [, script, output] = dockerfile.match(/^RUN (scripts\/image --folder) (\S+)$/m);
   mkdirSync(join(folder, output));
   await run(...script.split(" "), join(folder, output), program);
   const stage = dockerfile.slice(dockerfile.indexOf("FROM scratch"));

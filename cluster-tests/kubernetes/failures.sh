@@ -41,6 +41,17 @@ typo() {
     during "$(service)" mistype
 }
 
+imageless() { # an installation with a wrong image is mended by an upgrade, although its pods refuse the check
+    have_addresses() { [ "$(pods node status.podIP | wc -w)" = 3 ]; }
+    chart --set image.tag=mistyped --set image.pullPolicy=Never
+    await 120 'pods of the nodes' have_addresses
+    chart
+    # A StatefulSet does not replace pods that have never been ready.
+    kube delete pods -l app.kubernetes.io/component=node >/dev/null
+    credentials
+    delivers
+}
+
 visit_dashboard() { # prints its headline, or fails
     local get=(curl --silent --fail --max-time 5 --header "Authorization: Bearer $admin")
     $ENTER "${get[@]}" --output /dev/null "$1/" && $ENTER "${get[@]}" "$1/admin/findings" | sed 's/^{"headline":"\([^"]*\)".*/\1\n/'

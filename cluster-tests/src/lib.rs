@@ -48,6 +48,7 @@ pub mod services;
 pub mod signals;
 pub mod single;
 mod skips;
+pub mod system;
 pub mod traffic;
 pub mod usage;
 pub mod verify;

@@ -2,8 +2,6 @@
 
 use std::fs;
 use std::net::{Ipv4Addr, TcpListener};
-use std::os::linux::net::SocketAddrExt;
-use std::os::unix;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -274,11 +272,8 @@ pub fn free_range(count: u16) -> Result<u16> {
 }
 
 /// Keeps other tests from choosing a port until this process ends, also while its server is down.
-/// Only one process can hold the name of an abstract socket.
 fn reserve(port: u16) -> bool {
-    let name = unix::net::SocketAddr::from_abstract_name(format!("dunlin-test-port-{port}"));
-    let held = name.and_then(|name| unix::net::UnixDatagram::bind_addr(&name));
-    held.map(std::mem::forget).is_ok()
+    crate::system::hold_until_exit(&format!("dunlin-test-port-{port}"))
 }
 
 /// A folder for the files of a test. It is removed when dropped.

@@ -2,7 +2,6 @@
 
 use std::collections::HashMap;
 use std::ffi::OsStr;
-use std::fs::read_dir;
 use std::ops::{Deref, DerefMut};
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
@@ -193,19 +192,11 @@ impl ServerProcess {
     /// on their way after a request was answered. This waits until that thread is idle.
     pub fn log(&self) -> String {
         let began = Instant::now();
-        while self.is_writing_log() && began.elapsed() < PATIENCE {
+        let is_writing = |pid| crate::system::is_writing_log(pid, began.elapsed());
+        while self.child.id().is_some_and(is_writing) && began.elapsed() < PATIENCE {
             std::thread::sleep(Duration::from_millis(1));
         }
         std::fs::read_to_string(&self.log).unwrap_or_default()
-    }
-
-    /// Whether the thread `log` can run, or waits for the disk.
-    fn is_writing_log(&self) -> bool {
-        let threads = (self.child.id()).and_then(|pid| read_dir(format!("/proc/{pid}/task")).ok());
-        threads.into_iter().flatten().flatten().any(|thread| {
-            let stat = std::fs::read_to_string(thread.path().join("stat")).unwrap_or_default();
-            stat.contains(" (log) R ") || stat.contains(" (log) D ")
-        })
     }
 
     /// Sends SIGTERM and waits until the process ends.
@@ -469,6 +460,10 @@ impl Tool {
         let mut tool = Self::start(all)?;
         tool.note("subscribed").await?;
         Ok(tool)
+    }
+
+    pub fn pid(&self) -> Result<u32> {
+        self.child.id().context("the tool has ended")
     }
 
     /// The next line of its output.

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result};
-use procfs::process::Process;
+use anyhow::Result;
 
 /// The CPU time and memory of a process.
 #[derive(Debug, Clone, Copy)]
@@ -19,15 +18,6 @@ pub struct Usage {
 
 impl Usage {
     pub fn of(pid: u32) -> Result<Self> {
-        let process = Process::new(pid.try_into()?)?;
-        let (stat, status) = (process.stat()?, process.status()?);
-        let bytes = |kib: Option<u64>| Ok::<_, anyhow::Error>(kib.context("no memory")? * 1_024);
-        let ms = (stat.utime + stat.stime) * 1_000 / procfs::ticks_per_second();
-        Ok(Self {
-            cpu: Duration::from_millis(ms),
-            resident_bytes: bytes(status.vmrss)?,
-            anonymous_bytes: bytes(status.rssanon)?,
-            peak_bytes: bytes(status.vmhwm)?,
-        })
+        crate::system::usage(pid)
     }
 }

@@ -53,6 +53,7 @@ mod commands {
     mod bench;
     mod busiest;
     pub(crate) mod centrifuge_tools;
+    pub(crate) mod containers;
     mod first_steps;
     mod make_cluster;
     mod operations;

@@ -1,7 +1,7 @@
 //! `dunlin dev`: one process that needs no setup and stores nothing, with a page to try it.
 
 use std::collections::HashSet;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -61,12 +61,21 @@ pub(crate) async fn report_leniency(apps: watch::Receiver<Arc<Apps>>) {
 }
 
 /// Prints the addresses and the first commands to try.
-fn greet(clients: SocketAddr, admin: SocketAddr, config: &Dev) {
+fn greet(mut clients: SocketAddr, admin: SocketAddr, config: &Dev) {
     if !clients.ip().is_loopback() {
         tracing::warn!(
             address = %clients,
             "other machines can reach this address, and everyone who opens the page of `dunlin dev` can publish and read private channels"
         );
+    } else if dunlin_tools::signals::is_first_process() {
+        tracing::warn!(
+            "in a container, a published port does not reach {clients}; add `--listen :{}`",
+            clients.port()
+        );
+    }
+    // Browsers do not open 0.0.0.0.
+    if clients.ip().is_unspecified() {
+        clients.set_ip(Ipv4Addr::LOCALHOST.into());
     }
     let app = &config.clients.apps[0];
     let scheme = config.clients.scheme();

@@ -1,6 +1,5 @@
 //! The `dunlin` binary: the servers (`dev`, `server`, `mastodon`, `gateway`, `node`) and the tools.
 
-#[cfg(feature = "jemalloc")]
 mod allocator;
 #[expect(
     clippy::disallowed_methods,
@@ -167,7 +166,8 @@ fn main() -> ExitCode {
             };
         }
     };
-    match shift_clock().and_then(|()| run(cli.command)) {
+    let prepared = shift_clock().and_then(|()| dunlin_tools::signals::end_like_other_processes());
+    match prepared.and_then(|()| run(cli.command)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(Failure { exit, error }) => {
             output::fail(&format!("{error:#}"));

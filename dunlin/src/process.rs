@@ -90,11 +90,7 @@ where
     runtime.spawn(log_hangups(hangups));
     let process = ::gateway::Process {
         limit: config.sized_for,
-        resident_bytes: telemetry::process::resident_bytes,
-        #[cfg(feature = "jemalloc")]
         return_pages_at_once: crate::allocator::return_pages_at_once,
-        #[cfg(not(feature = "jemalloc"))]
-        return_pages_at_once: drop,
     };
     process.register();
     runtime.spawn(review(config.memory_limit, config.sized_for));
@@ -137,9 +133,9 @@ pub(crate) fn start_again(cause: &str) {
 async fn review(memory_limit: Option<usize>, sized_for: Option<usize>) {
     let review = move || {
         outgoing::review();
-        let used = telemetry::process::resident_bytes() as usize;
+        let used = proto_bus::system::resident_bytes();
         let limit = dunlin_config::memory_limit(memory_limit);
-        let pressure = limit.as_ref().and_then(|limit| limit.pressure(used));
+        let pressure = limit.as_ref().and_then(|limit| limit.pressure(used?));
         conditions::set(MEMORY_NEAR_LIMIT, "", pressure);
         let shortfall = limit.and_then(|limit| limit.shortfall(sized_for?));
         conditions::set(MEMORY_LIMIT_LOWERED, "", shortfall);
@@ -182,10 +178,9 @@ const SAME_SIGNAL: Duration = Duration::from_millis(50);
 
 impl Signals {
     pub(crate) fn listen() -> Result<Self, Failure> {
-        let listen = |kind| signal(kind).map_err(|error| Exit::Software.with(error));
         Ok(Self {
-            terminate: listen(SignalKind::terminate())?,
-            interrupt: listen(SignalKind::interrupt())?,
+            terminate: dunlin_tools::signals::handle(SignalKind::terminate())?,
+            interrupt: dunlin_tools::signals::handle(SignalKind::interrupt())?,
             received: None,
         })
     }

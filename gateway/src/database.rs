@@ -190,13 +190,16 @@ impl Connector {
         let mut tunnel = None;
         server.options = match server.options {
             Options::Postgres(options) if may_encrypt => {
-                let suffix = format!("/.s.PGSQL.{}", options.get_port());
-                let started = Tunnel::start(route.clone(), Protocol::Postgres, &suffix)?;
-                Options::Postgres(options.socket(&tunnel.insert(started).name))
+                // sqlx appends this name to the folder.
+                let name = format!(".s.PGSQL.{}", options.get_port());
+                let started = Tunnel::start(route.clone(), Protocol::Postgres, &name)?;
+                Options::Postgres(options.socket(tunnel.insert(started).folder()))
             }
             Options::MySql(options, password) if may_encrypt || route.is_local() => {
-                let started = Tunnel::start(route.clone(), Protocol::MySql(password.clone()), "")?;
-                Options::MySql(options.socket(&tunnel.insert(started).name), password)
+                let (protocol, name) = (Protocol::MySql(password.clone()), "mysql");
+                let started = Tunnel::start(route.clone(), protocol, name)?;
+                let path = tunnel.insert(started).folder().join(name);
+                Options::MySql(options.socket(path), password)
             }
             direct => direct,
         };

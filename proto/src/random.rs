@@ -8,12 +8,7 @@ use std::io;
 /// # Errors
 /// The system has no randomness to give, which happens only right after its start.
 pub fn fill(buffer: &mut [u8]) -> io::Result<()> {
-    let mut filled = 0;
-    while filled < buffer.len() {
-        let flags = rustix::rand::GetRandomFlags::empty();
-        filled += rustix::rand::getrandom(&mut buffer[filled..], flags)?;
-    }
-    Ok(())
+    getrandom::fill(buffer).map_err(|error| io::Error::other(error.to_string()))
 }
 
 /// A random number above zero.

@@ -7,7 +7,14 @@ use std::collections::BinaryHeap;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
+use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
+
+#[cfg(target_os = "linux")]
+const SINCE_BOOT: ClockId = ClockId::Boottime;
+/// Unlike on Linux, this clock of macOS continues in sleep.
+#[cfg(not(target_os = "linux"))]
+const SINCE_BOOT: ClockId = ClockId::Monotonic;
 
 /// Milliseconds of the boot-time clock. It is monotonic and continues while the machine
 /// sleeps. For leases, deadlines and timers; never sent to other processes.
@@ -19,9 +26,9 @@ pub struct Timestamp(pub u64);
 const AT_BOOT_MS: u64 = 100 * 365 * 24 * 3_600 * 1_000;
 
 impl Timestamp {
-    /// Reads `CLOCK_BOOTTIME`. For shells.
+    /// Reads the clock. For shells.
     pub fn now() -> Self {
-        let now = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
+        let now = clock_gettime(SINCE_BOOT);
         Self(AT_BOOT_MS + now.tv_sec as u64 * 1_000 + now.tv_nsec as u64 / 1_000_000)
     }
 

@@ -127,8 +127,8 @@ groups:
             All gateways or all nodes are down
           description: |-
             Prometheus reaches no process of the job {{ $labels.job }}. First step: Check that the processes run: `kubectl get pods` or `systemctl status`.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlindown
-          dashboard_url: https://grafana.example/d/dunlin-overview
+          runbook: docs/operating/alerts.md#dunlindown
+          dashboard: dunlin-overview
       - alert: DunlinNotReady
         expr: |-
           max by (cluster, namespace) (dunlin_ready{job="dunlin-gateway"}) == 0
@@ -140,8 +140,8 @@ groups:
             No gateway is ready
           description: |-
             Load balancers send new clients to no gateway. First step: `curl http://ADMIN/readyz` at a gateway reports what is missing.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlinnotready
-          dashboard_url: https://grafana.example/d/dunlin-overview
+          runbook: docs/operating/alerts.md#dunlinnotready
+          dashboard: dunlin-overview
       - alert: DunlinNotReady
         expr: |-
           max by (cluster, namespace, pod, instance, job) (dunlin_ready) == 0
@@ -154,8 +154,8 @@ groups:
             A process is not ready
           description: |-
             {{ $labels.pod }} {{ $labels.instance }} runs, but cannot do its work. First step: `curl http://ADMIN/readyz` at this process reports what is missing.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlinnotready
-          dashboard_url: https://grafana.example/d/dunlin-overview
+          runbook: docs/operating/alerts.md#dunlinnotready
+          dashboard: dunlin-overview
       - alert: DunlinNoLeader
         expr: |-
           max by (cluster, namespace) (dunlin_raft_is_leader) == 0
@@ -167,8 +167,8 @@ groups:
             The nodes have no leader
           description: |-
             A majority of the voters is missing. Clients stay connected, but publishes and subscriptions wait, then fail. First step: Start the nodes that are down. `curl http://ADMIN/readyz` at the others reports what is missing.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlinnoleader
-          dashboard_url: https://grafana.example/d/dunlin-nodes
+          runbook: docs/operating/alerts.md#dunlinnoleader
+          dashboard: dunlin-nodes
       - alert: DunlinShardsUnassigned
         expr: |-
           max by (cluster, namespace) (dunlin_shards_unassigned) > 0
@@ -180,8 +180,8 @@ groups:
             Shards have no owner
           description: |-
             Publishes to their channels fail. Normally, another node takes such shards within seconds. First step: `dunlin nodes list` shows which nodes are down or drain. Start them again.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlinshardsunassigned
-          dashboard_url: https://grafana.example/d/dunlin-nodes
+          runbook: docs/operating/alerts.md#dunlinshardsunassigned
+          dashboard: dunlin-nodes
       - alert: DunlinBusDown
         expr: |-
           avg by (cluster, namespace) (dunlin_bus_connected) < 0.5
@@ -193,8 +193,8 @@ groups:
             Most processes have lost NATS
           description: |-
             Clients stay connected, but nothing is published or delivered. First step: Check the NATS servers. The log of each gateway and node has the reason.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlinbusdown
-          dashboard_url: https://grafana.example/d/dunlin-nodes
+          runbook: docs/operating/alerts.md#dunlinbusdown
+          dashboard: dunlin-nodes
       - alert: DunlinNodeOffBus
         expr: |-
           max by (cluster, namespace) (dunlin_nodes_silent and on (cluster, namespace, pod, instance) dunlin_bus_connected == 1) > 0
@@ -211,8 +211,8 @@ groups:
             Gateways receive nothing from a node
           description: |-
             The node still owns shards, so their channels fail at these gateways. NATS is probably split. First step: `dunlin status` names the node. Check the routes between the NATS servers.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlinnodeoffbus
-          dashboard_url: https://grafana.example/d/dunlin-nodes
+          runbook: docs/operating/alerts.md#dunlinnodeoffbus
+          dashboard: dunlin-nodes
       - alert: DunlinDeliveryStalled
         expr: |-
           sum by (cluster, namespace, pod, instance) (rate(dunlin_bus_messages_received_total{kind="batch"}[5m]))
@@ -231,8 +231,8 @@ groups:
             A gateway receives publications and delivers none
           description: |-
             {{ $labels.pod }} {{ $labels.instance }} has clients, but writes nothing to them. First step: Save its log and `/metrics`, then restart the gateway. This is a bug: please report it.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlindeliverystalled
-          dashboard_url: https://grafana.example/d/dunlin-gateways
+          runbook: docs/operating/alerts.md#dunlindeliverystalled
+          dashboard: dunlin-gateways
       - alert: DunlinNoClients
         expr: |-
           (dunlin:connected_clients:sum or 0 * dunlin:connected_clients:median1d) == 0
@@ -245,8 +245,8 @@ groups:
             No client is connected
           description: |-
             There were clients for most of the last day. First step: Run `curl -i https://HOST/up` from outside. It tests DNS, the load balancer, its certificate and a gateway.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlinnoclients
-          dashboard_url: https://grafana.example/d/dunlin-gateways
+          runbook: docs/operating/alerts.md#dunlinnoclients
+          dashboard: dunlin-gateways
       - alert: DunlinClientDrop
         expr: |-
           (dunlin:connected_clients:sum or 0 * dunlin:connected_clients:median2h) < 0.2 * dunlin:connected_clients:median2h
@@ -260,8 +260,8 @@ groups:
             Most clients and deliveries are gone
           description: |-
             Both are more than 80 % below their median of the last two hours. First step: The panel "Disconnects" shows why connections have ended.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlinclientdrop
-          dashboard_url: https://grafana.example/d/dunlin-gateways
+          runbook: docs/operating/alerts.md#dunlinclientdrop
+          dashboard: dunlin-gateways
       - alert: DunlinClientDrop
         expr: |-
           (dunlin:connected_clients:sum or 0 * dunlin:connected_clients:median2h) < 0.5 * dunlin:connected_clients:median2h
@@ -274,8 +274,8 @@ groups:
             Many clients are gone
           description: |-
             There are more than 50 % fewer than the median of the last two hours. First step: The panel "Disconnects" shows why connections have ended.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlinclientdrop
-          dashboard_url: https://grafana.example/d/dunlin-gateways
+          runbook: docs/operating/alerts.md#dunlinclientdrop
+          dashboard: dunlin-gateways
   - name: dunlin-risks
     rules:
       - alert: DunlinLogFull
@@ -289,8 +289,8 @@ groups:
             The log of durable channels cannot grow
           description: |-
             The node refuses publications to its durable channels. First step: Free space on the disk of {{ $labels.pod }} {{ $labels.instance }}.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlinlogfull
-          dashboard_url: https://grafana.example/d/dunlin-nodes
+          runbook: docs/operating/alerts.md#dunlinlogfull
+          dashboard: dunlin-nodes
       - alert: DunlinMemoryFull
         expr: |-
           sum by (cluster, namespace, pod, instance, app) (dunlin_memory_refusals_total) > (
@@ -305,8 +305,8 @@ groups:
             A node refuses requests for lack of memory
           description: |-
             {{ $labels.pod }} {{ $labels.instance }} refuses publishes, new channels and new members of the app {{ $labels.app }}, because it or its standby is full. First step: `dunlin status` names the full node, its largest app and the kind of memory.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlinmemoryfull
-          dashboard_url: https://grafana.example/d/dunlin-nodes
+          runbook: docs/operating/alerts.md#dunlinmemoryfull
+          dashboard: dunlin-nodes
       - alert: DunlinMemoryEvicting
         expr: |-
           sum by (cluster, namespace, pod, instance) (increase(dunlin_memory_evicted_bytes_total[10m])) > 0
@@ -318,8 +318,8 @@ groups:
             History is shorter than configured
           description: |-
             {{ $labels.pod }} {{ $labels.instance }} evicts history to stay within its memory budget. Clients that resume may get a gap. First step: `dunlin status` names the app with the most history.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlinmemoryevicting
-          dashboard_url: https://grafana.example/d/dunlin-nodes
+          runbook: docs/operating/alerts.md#dunlinmemoryevicting
+          dashboard: dunlin-nodes
       - alert: DunlinQuorumAtRisk
         expr: |-
           (
@@ -335,8 +335,8 @@ groups:
             The next node that fails stops the cluster
           description: |-
             Only a bare majority of the voters is left. First step: `dunlin nodes list` shows which node is missing. Start it.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlinquorumatrisk
-          dashboard_url: https://grafana.example/d/dunlin-nodes
+          runbook: docs/operating/alerts.md#dunlinquorumatrisk
+          dashboard: dunlin-nodes
       - alert: DunlinNodeMissing
         expr: |-
           max by (cluster, namespace) (sum by (cluster, namespace, pod, instance) (dunlin_gossip_members{state!="alive"})) > 0
@@ -348,8 +348,8 @@ groups:
             A member of the cluster does not respond
           description: |-
             A node has stopped, or cannot be reached. It still counts as a voter. First step: `dunlin nodes list` shows which node. Start it, or remove it if it will not come back.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlinnodemissing
-          dashboard_url: https://grafana.example/d/dunlin-nodes
+          runbook: docs/operating/alerts.md#dunlinnodemissing
+          dashboard: dunlin-nodes
       - alert: DunlinNoStandby
         expr: |-
           max by (cluster, namespace) (dunlin_shards_without_standby) > 0
@@ -362,8 +362,8 @@ groups:
             Some shards are in one process only
           description: |-
             Their channels lose their history if this process dies. Do not restart a node now. First step: `dunlin nodes list` shows whether a node is down or drains.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlinnostandby
-          dashboard_url: https://grafana.example/d/dunlin-nodes
+          runbook: docs/operating/alerts.md#dunlinnostandby
+          dashboard: dunlin-nodes
       - alert: DunlinHistoryLost
         expr: |-
           sum by (cluster, namespace) (increase(dunlin_gaps_announced_total{reason="epoch"}[10m])) > 0
@@ -374,8 +374,8 @@ groups:
             Channels have lost their history
           description: |-
             The only node that had them has died. Subscribers were informed of the gap. First step: `dunlin inspect events` shows which nodes died.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlinhistorylost
-          dashboard_url: https://grafana.example/d/dunlin-nodes
+          runbook: docs/operating/alerts.md#dunlinhistorylost
+          dashboard: dunlin-nodes
       - alert: DunlinProcessDown
         expr: |-
           up{job=~"dunlin-gateway|dunlin-node"} == 0
@@ -387,8 +387,8 @@ groups:
             A process is down, or refuses Prometheus
           description: |-
             Prometheus cannot scrape {{ $labels.pod }} {{ $labels.instance }}. First step: Check that the process runs. If it does, the targets page of Prometheus has the error.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlinprocessdown
-          dashboard_url: https://grafana.example/d/dunlin-overview
+          runbook: docs/operating/alerts.md#dunlinprocessdown
+          dashboard: dunlin-overview
       - alert: DunlinProcessRestarts
         expr: |-
           max by (cluster, namespace, pod, instance) (changes(process_start_time_seconds{job=~"dunlin-gateway|dunlin-node"}[1h])) > 4
@@ -399,8 +399,8 @@ groups:
             A process restarts again and again
           description: |-
             {{ $labels.pod }} {{ $labels.instance }} has restarted {{ $value }} times in an hour. Each time, its clients reconnect or its shards move. First step: Read the end of its log before a restart. If there is no error, check the memory limit.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlinprocessrestarts
-          dashboard_url: https://grafana.example/d/dunlin-overview
+          runbook: docs/operating/alerts.md#dunlinprocessrestarts
+          dashboard: dunlin-overview
       - alert: DunlinBusDisconnected
         expr: |-
           min by (cluster, namespace, pod, instance) (dunlin_bus_connected) == 0
@@ -412,8 +412,8 @@ groups:
             A process has lost NATS
           description: |-
             Clients of a gateway without NATS receive nothing. A node without NATS gives its shards to others. First step: The log of {{ $labels.pod }} {{ $labels.instance }} has the reason.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlinbusdisconnected
-          dashboard_url: https://grafana.example/d/dunlin-nodes
+          runbook: docs/operating/alerts.md#dunlinbusdisconnected
+          dashboard: dunlin-nodes
       - alert: DunlinBusPermission
         expr: |-
           max by (cluster, namespace, pod, instance) (dunlin_bus_refused_subjects) > 0
@@ -425,8 +425,8 @@ groups:
             NATS refuses a permission
           description: |-
             The NATS user of {{ $labels.pod }} {{ $labels.instance }} may not use a subject that Dunlin needs. First step: The log names the subject. Compare the permissions with docs/operating/bus.md.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlinbuspermission
-          dashboard_url: https://grafana.example/d/dunlin-nodes
+          runbook: docs/operating/alerts.md#dunlinbuspermission
+          dashboard: dunlin-nodes
       - alert: DunlinBusOverrun
         expr: |-
           sum by (cluster, namespace, pod, instance) (rate(dunlin_bus_dropped_total[5m]) + rate(dunlin_bus_unsent_total[5m])) > 0
@@ -439,8 +439,8 @@ groups:
             A process is too slow for its messages
           description: |-
             {{ $labels.pod }} {{ $labels.instance }} drops messages from or to NATS. They are sent again, which costs time. First step: Check the CPU of this process.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlinbusoverrun
-          dashboard_url: https://grafana.example/d/dunlin-nodes
+          runbook: docs/operating/alerts.md#dunlinbusoverrun
+          dashboard: dunlin-nodes
       - alert: DunlinBusLossy
         expr: |-
           sum by (cluster, namespace, pod, instance) (rate(dunlin_link_fallbacks_total[5m])) > 0
@@ -452,8 +452,8 @@ groups:
             NATS loses more messages than nodes can repair
           description: |-
             {{ $labels.pod }} {{ $labels.instance }} has to ask for whole channels, which delays deliveries. First step: Check the logs of the NATS servers for restarts and slow consumers.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlinbuslossy
-          dashboard_url: https://grafana.example/d/dunlin-nodes
+          runbook: docs/operating/alerts.md#dunlinbuslossy
+          dashboard: dunlin-nodes
       - alert: DunlinRuntimeLag
         expr: |-
           dunlin:runtime_lag_seconds:p99 > 0.1
@@ -466,8 +466,8 @@ groups:
             A process is short of CPU
           description: |-
             Tasks of {{ $labels.pod }} {{ $labels.instance }} wait for a thread, so everything in this process is late. First step: Check whether the CPU is throttled, or used by something else.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlinruntimelag
-          dashboard_url: https://grafana.example/d/dunlin-gateways
+          runbook: docs/operating/alerts.md#dunlinruntimelag
+          dashboard: dunlin-gateways
       - alert: DunlinReplicationSlow
         expr: |-
           histogram_quantile(0.99, sum by (cluster, namespace, pod, instance, le) (rate(dunlin_replication_lag_seconds_bucket[5m]))) > 0.1
@@ -479,8 +479,8 @@ groups:
             Standbys confirm slowly
           description: |-
             Publishes at {{ $labels.pod }} {{ $labels.instance }} wait for it. At 300 ms the node stops serving. First step: `dunlin inspect shard N` shows which standby is behind.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlinreplicationslow
-          dashboard_url: https://grafana.example/d/dunlin-nodes
+          runbook: docs/operating/alerts.md#dunlinreplicationslow
+          dashboard: dunlin-nodes
       - alert: DunlinNodePauses
         expr: |-
           sum by (cluster, namespace, pod, instance, lease) (rate(dunlin_owner_paused_seconds_total[5m]))
@@ -493,8 +493,8 @@ groups:
             A node pauses again and again
           description: |-
             The leases of {{ $labels.pod }} {{ $labels.instance }} run out (lease: {{ $labels.lease }}). Requests to its channels wait meanwhile. First step: Its log names what it waits for. `node`: the leader. `pair`: a standby.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlinnodepauses
-          dashboard_url: https://grafana.example/d/dunlin-nodes
+          runbook: docs/operating/alerts.md#dunlinnodepauses
+          dashboard: dunlin-nodes
       - alert: DunlinDiskSlow
         expr: |-
           histogram_quantile(0.99, sum by (cluster, namespace, pod, instance, le) (rate(dunlin_raft_fsync_duration_seconds_bucket[15m]))) > 0.1
@@ -506,8 +506,8 @@ groups:
             The disk of a node is slow
           description: |-
             Decisions of the cluster wait for it, so another node takes over later when one fails. First step: Find out what else writes to the disk of {{ $labels.pod }} {{ $labels.instance }}.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlindiskslow
-          dashboard_url: https://grafana.example/d/dunlin-nodes
+          runbook: docs/operating/alerts.md#dunlindiskslow
+          dashboard: dunlin-nodes
       - alert: DunlinLeaderChanges
         expr: |-
           max by (cluster, namespace) (increase(dunlin_raft_leader_changes_total[15m])) > 3
@@ -519,8 +519,8 @@ groups:
             The leader changes again and again
           description: |-
             During each change, no node can take over from a failed one. First step: Look for a node with a high "Runtime lag" or a slow disk.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlinleaderchanges
-          dashboard_url: https://grafana.example/d/dunlin-nodes
+          runbook: docs/operating/alerts.md#dunlinleaderchanges
+          dashboard: dunlin-nodes
       - alert: DunlinGatewayDeclaredDead
         expr: |-
           sum by (cluster, namespace, pod, instance) (increase(dunlin_declared_gone_total[1h])) > 3
@@ -531,8 +531,8 @@ groups:
             A gateway stalls again and again
           description: |-
             Nodes received nothing from {{ $labels.pod }} {{ $labels.instance }} for 2 s, several times in an hour. Publishes under way ended with `unknown_outcome`. First step: Check the CPU of this gateway, then its connection to NATS.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlingatewaydeclareddead
-          dashboard_url: https://grafana.example/d/dunlin-gateways
+          runbook: docs/operating/alerts.md#dunlingatewaydeclareddead
+          dashboard: dunlin-gateways
       - alert: DunlinErrors
         expr: |-
           sum by (cluster, namespace, pod, instance, kind, source) (increase(dunlin_errors_total[10m])) > 0
@@ -543,8 +543,8 @@ groups:
             A process reports errors
           description: |-
             {{ $labels.pod }} {{ $labels.instance }} reports {{ $labels.kind }} ({{ $labels.source }}). First step: Read the log of this process at that time.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlinerrors
-          dashboard_url: https://grafana.example/d/dunlin-gateways
+          runbook: docs/operating/alerts.md#dunlinerrors
+          dashboard: dunlin-gateways
       - alert: DunlinNamespacesDiffer
         expr: |-
           max by (cluster, namespace) (dunlin_namespaces_differ) > 0
@@ -556,8 +556,8 @@ groups:
             Nodes have different namespaces
           description: |-
             Each channel follows the configuration of the node that owns it at the moment. First step: Compare the output of `dunlin config node` on all nodes.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlinnamespacesdiffer
-          dashboard_url: https://grafana.example/d/dunlin-nodes
+          runbook: docs/operating/alerts.md#dunlinnamespacesdiffer
+          dashboard: dunlin-nodes
       - alert: DunlinClusterNameTaken
         expr: |-
           sum by (cluster, namespace, kind) (increase(dunlin_strangers_total[10m])) > 0
@@ -569,8 +569,8 @@ groups:
             Two clusters have the same name on one NATS
           description: |-
             Processes receive messages of the other cluster, and ignore them. First step: The log names the other cluster. Set another `cluster` name for one of them.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlinclusternametaken
-          dashboard_url: https://grafana.example/d/dunlin-nodes
+          runbook: docs/operating/alerts.md#dunlinclusternametaken
+          dashboard: dunlin-nodes
       - alert: DunlinCertificateExpires
         expr: |-
           min by (cluster, namespace, pod, instance, use) (dunlin_certificate_expiry_timestamp_seconds > 0) - time() < 3 * 86400
@@ -584,8 +584,8 @@ groups:
             A certificate is about to expire
           description: |-
             The certificate of {{ $labels.pod }} {{ $labels.instance }} for connections of type {{ $labels.use }} is about to expire. These connections then fail. First step: Renew the certificate now.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlincertificateexpires
-          dashboard_url: https://grafana.example/d/dunlin-overview
+          runbook: docs/operating/alerts.md#dunlincertificateexpires
+          dashboard: dunlin-overview
       - alert: DunlinCertificateExpires
         expr: |-
           min by (cluster, namespace, pod, instance, use) (dunlin_certificate_expiry_timestamp_seconds > 0) - time() < 14 * 86400
@@ -599,8 +599,8 @@ groups:
             A certificate should have been renewed
           description: |-
             The certificate of {{ $labels.pod }} {{ $labels.instance }} for connections of type {{ $labels.use }} was not renewed in time. First step: Renew the certificate, and find out why that did not happen by itself.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlincertificateexpires
-          dashboard_url: https://grafana.example/d/dunlin-overview
+          runbook: docs/operating/alerts.md#dunlincertificateexpires
+          dashboard: dunlin-overview
       - alert: DunlinCertificateRejected
         expr: |-
           sum by (cluster, namespace, pod, instance) (increase(dunlin_certificate_reloads_total{result="failed"}[1h])) > 0
@@ -613,8 +613,8 @@ groups:
             A renewed certificate cannot be used
           description: |-
             {{ $labels.pod }} {{ $labels.instance }} still uses the previous certificate, which will expire. First step: The log names the file and what is wrong with it.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlincertificaterejected
-          dashboard_url: https://grafana.example/d/dunlin-overview
+          runbook: docs/operating/alerts.md#dunlincertificaterejected
+          dashboard: dunlin-overview
       - alert: DunlinKeysStale
         expr: |-
           max by (cluster, namespace, app, issuer) (dunlin_jwks_age_seconds) > 3600
@@ -626,8 +626,8 @@ groups:
             The keys of an issuer were not fetched for an hour
           description: |-
             App {{ $labels.app }} accepts no token with a new key of {{ $labels.issuer }}. After 24 hours it accepts none of its tokens. First step: `dunlin status` names the gateways, the address and the error.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlinkeysstale
-          dashboard_url: https://grafana.example/d/dunlin-gateways
+          runbook: docs/operating/alerts.md#dunlinkeysstale
+          dashboard: dunlin-gateways
       - alert: DunlinConfigRejected
         expr: |-
           sum by (cluster, namespace, pod, instance) (increase(dunlin_config_reloads_total{result="failed"}[1h])) > 0
@@ -641,8 +641,8 @@ groups:
             A changed configuration file is not valid
           description: |-
             {{ $labels.pod }} {{ $labels.instance }} keeps its earlier configuration, and will not start with this file. First step: The log names the line and what is wrong with it.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlinconfigrejected
-          dashboard_url: https://grafana.example/d/dunlin-overview
+          runbook: docs/operating/alerts.md#dunlinconfigrejected
+          dashboard: dunlin-overview
       - alert: DunlinVersionsDiffer
         expr: |-
           count by (cluster, namespace) (count by (cluster, namespace, version, commit) (dunlin_build_info)) > 1
@@ -654,8 +654,8 @@ groups:
             Processes have had different versions for hours
           description: |-
             An upgrade has probably stopped halfway. First step: The panel "Versions" shows which processes are behind. Complete the upgrade, or go back.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlinversionsdiffer
-          dashboard_url: https://grafana.example/d/dunlin-overview
+          runbook: docs/operating/alerts.md#dunlinversionsdiffer
+          dashboard: dunlin-overview
   - name: dunlin-clients
     rules:
       - alert: DunlinGatewaysFull
@@ -669,8 +669,8 @@ groups:
             All gateways are full
           description: |-
             Each has at least 95 % of the clients that it accepts. New clients have no other gateway to go to. First step: Add gateways.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlingatewaysfull
-          dashboard_url: https://grafana.example/d/dunlin-gateways
+          runbook: docs/operating/alerts.md#dunlingatewaysfull
+          dashboard: dunlin-gateways
       - alert: DunlinGatewayFull
         expr: |-
           dunlin:gateway_fill:ratio >= 0.95
@@ -683,8 +683,8 @@ groups:
             A gateway has no room for new clients
           description: |-
             {{ $labels.pod }} {{ $labels.instance }} refuses new clients, or sends them on to other gateways. First step: The panel "Share of the clients that a gateway accepts" shows whether the others have room.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlingatewayfull
-          dashboard_url: https://grafana.example/d/dunlin-gateways
+          runbook: docs/operating/alerts.md#dunlingatewayfull
+          dashboard: dunlin-gateways
       - alert: DunlinGatewaysFull
         expr: |-
           sum by (cluster, namespace) (dunlin_connected_clients) / (sum by (cluster, namespace) (dunlin_connections_max) > 0) > 0.8
@@ -696,8 +696,8 @@ groups:
             The gateways are almost full
           description: |-
             They have more than 80 % of the clients that they accept. Full gateways refuse clients. First step: Add a gateway.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlingatewaysfull
-          dashboard_url: https://grafana.example/d/dunlin-gateways
+          runbook: docs/operating/alerts.md#dunlingatewaysfull
+          dashboard: dunlin-gateways
       - alert: DunlinClientChurn
         expr: |-
           sum by (cluster, namespace) (rate(dunlin_disconnects_total{reason!="shutdown"}[10m])) > dunlin:connected_clients:sum / 90
@@ -710,8 +710,8 @@ groups:
             Connections last less than 90 s on average
           description: |-
             Something ends them early, and clients connect again and again. First step: The panel "Disconnects" shows the reasons, and "Connection lifetime" whether a proxy has a time limit.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlinclientchurn
-          dashboard_url: https://grafana.example/d/dunlin-gateways
+          runbook: docs/operating/alerts.md#dunlinclientchurn
+          dashboard: dunlin-gateways
       - alert: DunlinRateLimited
         expr: |-
           sum by (cluster, namespace, limiter) (rate(dunlin_rate_limit_triggered_total[5m])) > 1
@@ -723,8 +723,8 @@ groups:
             Clients or backends exceed a limit
           description: |-
             The limiter {{ $labels.limiter }} refuses {{ $value | humanize }} operations per second. First step: docs/operating/limits.md has the setting and the likely cause for each limiter.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlinratelimited
-          dashboard_url: https://grafana.example/d/dunlin-gateways
+          runbook: docs/operating/alerts.md#dunlinratelimited
+          dashboard: dunlin-gateways
       - alert: DunlinSignaturesRefused
         expr: |-
           sum by (cluster, namespace, reason) (rate(dunlin_auth_failures_total{reason!="mastodon_token"}[5m])) > 1
@@ -736,8 +736,8 @@ groups:
             Many signatures are refused
           description: |-
             Clients cannot subscribe, or backends cannot publish ({{ $labels.reason }}). First step: Find out whether the secret of an app was changed on one side only.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlinsignaturesrefused
-          dashboard_url: https://grafana.example/d/dunlin-gateways
+          runbook: docs/operating/alerts.md#dunlinsignaturesrefused
+          dashboard: dunlin-gateways
   - name: dunlin-webhooks
     rules:
       - alert: DunlinWebhooksLate
@@ -751,8 +751,8 @@ groups:
             Webhooks wait for an endpoint
           description: |-
             The endpoint {{ $labels.endpoint }} of app {{ $labels.app }} fails or is too slow. First step: Run `dunlin jobs` to see its last answer.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlinwebhookslate
-          dashboard_url: https://grafana.example/d/dunlin-nodes
+          runbook: docs/operating/alerts.md#dunlinwebhookslate
+          dashboard: dunlin-nodes
       - alert: DunlinWebhooksGivenUp
         expr: |-
           sum by (cluster, namespace, app, endpoint, reason) (increase(dunlin_jobs_final_failures_total[15m])) > 0
@@ -763,8 +763,8 @@ groups:
             Webhooks were given up
           description: |-
             Events for {{ $labels.endpoint }} of app {{ $labels.app }} were not delivered: {{ $labels.reason }}. First step: Run `dunlin jobs --state failed`.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlinwebhooksgivenup
-          dashboard_url: https://grafana.example/d/dunlin-nodes
+          runbook: docs/operating/alerts.md#dunlinwebhooksgivenup
+          dashboard: dunlin-nodes
   - name: dunlin-mastodon
     rules:
       - alert: DunlinRedisDown
@@ -778,8 +778,8 @@ groups:
             A node has no connection to Redis
           description: |-
             Clients of Mastodon stay connected, but miss the events of its channels. First step: Read the reason in the log of {{ $labels.pod }} {{ $labels.instance }}.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlinredisdown
-          dashboard_url: https://grafana.example/d/dunlin-mastodon
+          runbook: docs/operating/alerts.md#dunlinredisdown
+          dashboard: dunlin-mastodon
       - alert: DunlinPostgresFails
         expr: |-
           sum by (cluster, namespace, pod, instance) (rate(dunlin_mastodon_queries_total{result="failed"}[5m]))
@@ -792,8 +792,8 @@ groups:
             Queries to PostgreSQL fail
           description: |-
             New clients of Mastodon are refused, and public statuses are withheld. First step: Read the reason in the log of {{ $labels.pod }} {{ $labels.instance }}.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlinpostgresfails
-          dashboard_url: https://grafana.example/d/dunlin-mastodon
+          runbook: docs/operating/alerts.md#dunlinpostgresfails
+          dashboard: dunlin-mastodon
   - name: dunlin-conditions
     rules:
       - alert: DunlinCondition
@@ -816,8 +816,8 @@ groups:
             Clients or backends are not served
           description: |-
             The condition {{ $labels.condition }} is raised. Processes that report it: {{ $value }}. First step: `dunlin status` names the processes, the cause and what to do.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlincondition
-          dashboard_url: https://grafana.example/d/dunlin-overview
+          runbook: docs/operating/alerts.md#dunlincondition
+          dashboard: dunlin-overview
       - alert: DunlinCondition
         expr: |-
           count by (cluster, namespace, condition) (dunlin_conditions{impact="loss", alert=""} > 0)
@@ -829,8 +829,8 @@ groups:
             Messages or webhooks are lost
           description: |-
             The condition {{ $labels.condition }} is raised. Processes that report it: {{ $value }}. First step: `dunlin status` names the processes, the cause and what to do.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlincondition
-          dashboard_url: https://grafana.example/d/dunlin-overview
+          runbook: docs/operating/alerts.md#dunlincondition
+          dashboard: dunlin-overview
       - alert: DunlinCondition
         expr: |-
           count by (cluster, namespace, condition) (dunlin_conditions{impact="possible_loss", alert=""} > 0)
@@ -843,8 +843,8 @@ groups:
             Messages or webhooks may be lost
           description: |-
             The condition {{ $labels.condition }} is raised. Processes that report it: {{ $value }}. First step: `dunlin status` names the processes, the cause and what to do.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlincondition
-          dashboard_url: https://grafana.example/d/dunlin-overview
+          runbook: docs/operating/alerts.md#dunlincondition
+          dashboard: dunlin-overview
       - alert: DunlinCondition
         expr: |-
           count by (cluster, namespace, condition) (dunlin_conditions{impact="risk", alert=""} > 0)
@@ -857,8 +857,8 @@ groups:
             Everything is served, but a person has to act
           description: |-
             The condition {{ $labels.condition }} is raised. Processes that report it: {{ $value }}. First step: `dunlin status` names the processes, the cause and what to do.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlincondition
-          dashboard_url: https://grafana.example/d/dunlin-overview
+          runbook: docs/operating/alerts.md#dunlincondition
+          dashboard: dunlin-overview
   - name: dunlin-budgets
     rules:
       - alert: DunlinErrorBudgetBurn
@@ -876,8 +876,8 @@ groups:
             Too many clients are refused because gateways are full
           description: |-
             At this rate, the errors allowed for 30 days are used up within 3 days. First step: Add gateways, or raise `connections_max`.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlinerrorbudgetburn
-          dashboard_url: https://grafana.example/d/dunlin-overview
+          runbook: docs/operating/alerts.md#dunlinerrorbudgetburn
+          dashboard: dunlin-overview
       - alert: DunlinErrorBudgetBurn
         expr: |-
           dunlin:slo_error_ratio:6h{slo="connect"} > 6 * 0.001
@@ -893,8 +893,8 @@ groups:
             Too many clients are refused because gateways are full
           description: |-
             At this rate, the errors allowed for 30 days are used up within 5 days. First step: Add gateways, or raise `connections_max`.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlinerrorbudgetburn
-          dashboard_url: https://grafana.example/d/dunlin-overview
+          runbook: docs/operating/alerts.md#dunlinerrorbudgetburn
+          dashboard: dunlin-overview
       - alert: DunlinErrorBudgetBurn
         expr: |-
           dunlin:slo_error_ratio:1d{slo="connect"} > 3 * 0.001
@@ -910,8 +910,8 @@ groups:
             Too many clients are refused because gateways are full
           description: |-
             At this rate, the errors allowed for 30 days are used up within 10 days. First step: Add gateways, or raise `connections_max`.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlinerrorbudgetburn
-          dashboard_url: https://grafana.example/d/dunlin-overview
+          runbook: docs/operating/alerts.md#dunlinerrorbudgetburn
+          dashboard: dunlin-overview
       - alert: DunlinErrorBudgetBurn
         expr: |-
           dunlin:slo_error_ratio:3d{slo="connect"} > 1 * 0.001
@@ -927,8 +927,8 @@ groups:
             Too many clients are refused because gateways are full
           description: |-
             At this rate, the errors allowed for 30 days are used up within 30 days. First step: Add gateways, or raise `connections_max`.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlinerrorbudgetburn
-          dashboard_url: https://grafana.example/d/dunlin-overview
+          runbook: docs/operating/alerts.md#dunlinerrorbudgetburn
+          dashboard: dunlin-overview
       - alert: DunlinErrorBudgetBurn
         expr: |-
           dunlin:slo_error_ratio:1h{slo="latency"} > 14.4 * 0.01
@@ -944,8 +944,8 @@ groups:
             Too many deliveries take longer than 250 ms
           description: |-
             At this rate, the errors allowed for 30 days are used up within 3 days. First step: The panel "Runtime lag" shows whether one gateway is slow, or all.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlinerrorbudgetburn
-          dashboard_url: https://grafana.example/d/dunlin-overview
+          runbook: docs/operating/alerts.md#dunlinerrorbudgetburn
+          dashboard: dunlin-overview
       - alert: DunlinErrorBudgetBurn
         expr: |-
           dunlin:slo_error_ratio:6h{slo="latency"} > 6 * 0.01
@@ -961,8 +961,8 @@ groups:
             Too many deliveries take longer than 250 ms
           description: |-
             At this rate, the errors allowed for 30 days are used up within 5 days. First step: The panel "Runtime lag" shows whether one gateway is slow, or all.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlinerrorbudgetburn
-          dashboard_url: https://grafana.example/d/dunlin-overview
+          runbook: docs/operating/alerts.md#dunlinerrorbudgetburn
+          dashboard: dunlin-overview
       - alert: DunlinErrorBudgetBurn
         expr: |-
           dunlin:slo_error_ratio:1d{slo="latency"} > 3 * 0.01
@@ -978,8 +978,8 @@ groups:
             Too many deliveries take longer than 250 ms
           description: |-
             At this rate, the errors allowed for 30 days are used up within 10 days. First step: The panel "Runtime lag" shows whether one gateway is slow, or all.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlinerrorbudgetburn
-          dashboard_url: https://grafana.example/d/dunlin-overview
+          runbook: docs/operating/alerts.md#dunlinerrorbudgetburn
+          dashboard: dunlin-overview
       - alert: DunlinErrorBudgetBurn
         expr: |-
           dunlin:slo_error_ratio:3d{slo="latency"} > 1 * 0.01
@@ -995,8 +995,8 @@ groups:
             Too many deliveries take longer than 250 ms
           description: |-
             At this rate, the errors allowed for 30 days are used up within 30 days. First step: The panel "Runtime lag" shows whether one gateway is slow, or all.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlinerrorbudgetburn
-          dashboard_url: https://grafana.example/d/dunlin-overview
+          runbook: docs/operating/alerts.md#dunlinerrorbudgetburn
+          dashboard: dunlin-overview
       - alert: DunlinErrorBudgetBurn
         expr: |-
           dunlin:slo_error_ratio:1h{slo="publish"} > 14.4 * 0.001
@@ -1012,8 +1012,8 @@ groups:
             Too many publishes fail
           description: |-
             At this rate, the errors allowed for 30 days are used up within 3 days. First step: The gateway logs have the error codes. `dunlin inspect shards` shows shards that are not served.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlinerrorbudgetburn
-          dashboard_url: https://grafana.example/d/dunlin-overview
+          runbook: docs/operating/alerts.md#dunlinerrorbudgetburn
+          dashboard: dunlin-overview
       - alert: DunlinErrorBudgetBurn
         expr: |-
           dunlin:slo_error_ratio:6h{slo="publish"} > 6 * 0.001
@@ -1029,8 +1029,8 @@ groups:
             Too many publishes fail
           description: |-
             At this rate, the errors allowed for 30 days are used up within 5 days. First step: The gateway logs have the error codes. `dunlin inspect shards` shows shards that are not served.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlinerrorbudgetburn
-          dashboard_url: https://grafana.example/d/dunlin-overview
+          runbook: docs/operating/alerts.md#dunlinerrorbudgetburn
+          dashboard: dunlin-overview
       - alert: DunlinErrorBudgetBurn
         expr: |-
           dunlin:slo_error_ratio:1d{slo="publish"} > 3 * 0.001
@@ -1046,8 +1046,8 @@ groups:
             Too many publishes fail
           description: |-
             At this rate, the errors allowed for 30 days are used up within 10 days. First step: The gateway logs have the error codes. `dunlin inspect shards` shows shards that are not served.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlinerrorbudgetburn
-          dashboard_url: https://grafana.example/d/dunlin-overview
+          runbook: docs/operating/alerts.md#dunlinerrorbudgetburn
+          dashboard: dunlin-overview
       - alert: DunlinErrorBudgetBurn
         expr: |-
           dunlin:slo_error_ratio:3d{slo="publish"} > 1 * 0.001
@@ -1063,8 +1063,8 @@ groups:
             Too many publishes fail
           description: |-
             At this rate, the errors allowed for 30 days are used up within 30 days. First step: The gateway logs have the error codes. `dunlin inspect shards` shows shards that are not served.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlinerrorbudgetburn
-          dashboard_url: https://grafana.example/d/dunlin-overview
+          runbook: docs/operating/alerts.md#dunlinerrorbudgetburn
+          dashboard: dunlin-overview
   - name: dunlin-kubernetes
     rules:
       - alert: DunlinGatewaysAtMaximum
@@ -1079,8 +1079,8 @@ groups:
             The autoscaler has no gateways left to add
           description: |-
             More clients will fill the gateways that there are. First step: Raise the maximum of the autoscaler if the machines have room.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlingatewaysatmaximum
-          dashboard_url: https://grafana.example/d/dunlin-gateways
+          runbook: docs/operating/alerts.md#dunlingatewaysatmaximum
+          dashboard: dunlin-gateways
       - alert: DunlinVolumeFull
         expr: |-
           kubelet_volume_stats_available_bytes{persistentvolumeclaim=~"data-.*dunlin.*"}
@@ -1093,8 +1093,8 @@ groups:
             The volume of a node is almost full
           description: |-
             A node that cannot write to {{ $labels.persistentvolumeclaim }} exits. First step: Find out what else is on the volume, or enlarge it.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlinvolumefull
-          dashboard_url: https://grafana.example/d/dunlin-nodes
+          runbook: docs/operating/alerts.md#dunlinvolumefull
+          dashboard: dunlin-nodes
       - alert: DunlinMemoryNearLimit
         expr: |-
           max by (namespace, pod) (container_memory_working_set_bytes{container=~"gateway|node", pod=~".*dunlin.*"})
@@ -1107,5 +1107,5 @@ groups:
             A pod is close to its memory limit
           description: |-
             Kubernetes kills {{ $labels.pod }} at the limit. A gateway then loses all its clients at once. First step: Raise the limit, or lower `connections_max` of a gateway or `memory_budget` of a node.
-          runbook_url: https://dunlin.example/operating/alerts.md#dunlinmemorynearlimit
-          dashboard_url: https://grafana.example/d/dunlin-gateways
+          runbook: docs/operating/alerts.md#dunlinmemorynearlimit
+          dashboard: dunlin-gateways

@@ -134,8 +134,8 @@ spec:
               All gateways or all nodes are down
             description: |-
               Prometheus reaches no process of the job {{ $labels.job }}. First step: Check that the processes run: `kubectl get pods` or `systemctl status`.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlindown
-            dashboard_url: https://grafana.example/d/dunlin-overview
+            runbook: docs/operating/alerts.md#dunlindown
+            dashboard: dunlin-overview
         - alert: DunlinNotReady
           expr: |-
             max by (cluster, namespace) (dunlin_ready{job="dunlin-gateway"}) == 0
@@ -147,8 +147,8 @@ spec:
               No gateway is ready
             description: |-
               Load balancers send new clients to no gateway. First step: `curl http://ADMIN/readyz` at a gateway reports what is missing.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlinnotready
-            dashboard_url: https://grafana.example/d/dunlin-overview
+            runbook: docs/operating/alerts.md#dunlinnotready
+            dashboard: dunlin-overview
         - alert: DunlinNotReady
           expr: |-
             max by (cluster, namespace, pod, instance, job) (dunlin_ready) == 0
@@ -161,8 +161,8 @@ spec:
               A process is not ready
             description: |-
               {{ $labels.pod }} {{ $labels.instance }} runs, but cannot do its work. First step: `curl http://ADMIN/readyz` at this process reports what is missing.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlinnotready
-            dashboard_url: https://grafana.example/d/dunlin-overview
+            runbook: docs/operating/alerts.md#dunlinnotready
+            dashboard: dunlin-overview
         - alert: DunlinNoLeader
           expr: |-
             max by (cluster, namespace) (dunlin_raft_is_leader) == 0
@@ -174,8 +174,8 @@ spec:
               The nodes have no leader
             description: |-
               A majority of the voters is missing. Clients stay connected, but publishes and subscriptions wait, then fail. First step: Start the nodes that are down. `curl http://ADMIN/readyz` at the others reports what is missing.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlinnoleader
-            dashboard_url: https://grafana.example/d/dunlin-nodes
+            runbook: docs/operating/alerts.md#dunlinnoleader
+            dashboard: dunlin-nodes
         - alert: DunlinShardsUnassigned
           expr: |-
             max by (cluster, namespace) (dunlin_shards_unassigned) > 0
@@ -187,8 +187,8 @@ spec:
               Shards have no owner
             description: |-
               Publishes to their channels fail. Normally, another node takes such shards within seconds. First step: `dunlin nodes list` shows which nodes are down or drain. Start them again.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlinshardsunassigned
-            dashboard_url: https://grafana.example/d/dunlin-nodes
+            runbook: docs/operating/alerts.md#dunlinshardsunassigned
+            dashboard: dunlin-nodes
         - alert: DunlinBusDown
           expr: |-
             avg by (cluster, namespace) (dunlin_bus_connected) < 0.5
@@ -200,8 +200,8 @@ spec:
               Most processes have lost NATS
             description: |-
               Clients stay connected, but nothing is published or delivered. First step: Check the NATS servers. The log of each gateway and node has the reason.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlinbusdown
-            dashboard_url: https://grafana.example/d/dunlin-nodes
+            runbook: docs/operating/alerts.md#dunlinbusdown
+            dashboard: dunlin-nodes
         - alert: DunlinNodeOffBus
           expr: |-
             max by (cluster, namespace) (dunlin_nodes_silent and on (cluster, namespace, pod, instance) dunlin_bus_connected == 1) > 0
@@ -218,8 +218,8 @@ spec:
               Gateways receive nothing from a node
             description: |-
               The node still owns shards, so their channels fail at these gateways. NATS is probably split. First step: `dunlin status` names the node. Check the routes between the NATS servers.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlinnodeoffbus
-            dashboard_url: https://grafana.example/d/dunlin-nodes
+            runbook: docs/operating/alerts.md#dunlinnodeoffbus
+            dashboard: dunlin-nodes
         - alert: DunlinDeliveryStalled
           expr: |-
             sum by (cluster, namespace, pod, instance) (rate(dunlin_bus_messages_received_total{kind="batch"}[5m]))
@@ -238,8 +238,8 @@ spec:
               A gateway receives publications and delivers none
             description: |-
               {{ $labels.pod }} {{ $labels.instance }} has clients, but writes nothing to them. First step: Save its log and `/metrics`, then restart the gateway. This is a bug: please report it.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlindeliverystalled
-            dashboard_url: https://grafana.example/d/dunlin-gateways
+            runbook: docs/operating/alerts.md#dunlindeliverystalled
+            dashboard: dunlin-gateways
         - alert: DunlinNoClients
           expr: |-
             (dunlin:connected_clients:sum or 0 * dunlin:connected_clients:median1d) == 0
@@ -252,8 +252,8 @@ spec:
               No client is connected
             description: |-
               There were clients for most of the last day. First step: Run `curl -i https://HOST/up` from outside. It tests DNS, the load balancer, its certificate and a gateway.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlinnoclients
-            dashboard_url: https://grafana.example/d/dunlin-gateways
+            runbook: docs/operating/alerts.md#dunlinnoclients
+            dashboard: dunlin-gateways
         - alert: DunlinClientDrop
           expr: |-
             (dunlin:connected_clients:sum or 0 * dunlin:connected_clients:median2h) < 0.2 * dunlin:connected_clients:median2h
@@ -267,8 +267,8 @@ spec:
               Most clients and deliveries are gone
             description: |-
               Both are more than 80 % below their median of the last two hours. First step: The panel "Disconnects" shows why connections have ended.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlinclientdrop
-            dashboard_url: https://grafana.example/d/dunlin-gateways
+            runbook: docs/operating/alerts.md#dunlinclientdrop
+            dashboard: dunlin-gateways
         - alert: DunlinClientDrop
           expr: |-
             (dunlin:connected_clients:sum or 0 * dunlin:connected_clients:median2h) < 0.5 * dunlin:connected_clients:median2h
@@ -281,8 +281,8 @@ spec:
               Many clients are gone
             description: |-
               There are more than 50 % fewer than the median of the last two hours. First step: The panel "Disconnects" shows why connections have ended.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlinclientdrop
-            dashboard_url: https://grafana.example/d/dunlin-gateways
+            runbook: docs/operating/alerts.md#dunlinclientdrop
+            dashboard: dunlin-gateways
     - name: dunlin-risks
       rules:
         - alert: DunlinLogFull
@@ -296,8 +296,8 @@ spec:
               The log of durable channels cannot grow
             description: |-
               The node refuses publications to its durable channels. First step: Free space on the disk of {{ $labels.pod }} {{ $labels.instance }}.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlinlogfull
-            dashboard_url: https://grafana.example/d/dunlin-nodes
+            runbook: docs/operating/alerts.md#dunlinlogfull
+            dashboard: dunlin-nodes
         - alert: DunlinMemoryFull
           expr: |-
             sum by (cluster, namespace, pod, instance, app) (dunlin_memory_refusals_total) > (
@@ -312,8 +312,8 @@ spec:
               A node refuses requests for lack of memory
             description: |-
               {{ $labels.pod }} {{ $labels.instance }} refuses publishes, new channels and new members of the app {{ $labels.app }}, because it or its standby is full. First step: `dunlin status` names the full node, its largest app and the kind of memory.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlinmemoryfull
-            dashboard_url: https://grafana.example/d/dunlin-nodes
+            runbook: docs/operating/alerts.md#dunlinmemoryfull
+            dashboard: dunlin-nodes
         - alert: DunlinMemoryEvicting
           expr: |-
             sum by (cluster, namespace, pod, instance) (increase(dunlin_memory_evicted_bytes_total[10m])) > 0
@@ -325,8 +325,8 @@ spec:
               History is shorter than configured
             description: |-
               {{ $labels.pod }} {{ $labels.instance }} evicts history to stay within its memory budget. Clients that resume may get a gap. First step: `dunlin status` names the app with the most history.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlinmemoryevicting
-            dashboard_url: https://grafana.example/d/dunlin-nodes
+            runbook: docs/operating/alerts.md#dunlinmemoryevicting
+            dashboard: dunlin-nodes
         - alert: DunlinQuorumAtRisk
           expr: |-
             (
@@ -342,8 +342,8 @@ spec:
               The next node that fails stops the cluster
             description: |-
               Only a bare majority of the voters is left. First step: `dunlin nodes list` shows which node is missing. Start it.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlinquorumatrisk
-            dashboard_url: https://grafana.example/d/dunlin-nodes
+            runbook: docs/operating/alerts.md#dunlinquorumatrisk
+            dashboard: dunlin-nodes
         - alert: DunlinNodeMissing
           expr: |-
             max by (cluster, namespace) (sum by (cluster, namespace, pod, instance) (dunlin_gossip_members{state!="alive"})) > 0
@@ -355,8 +355,8 @@ spec:
               A member of the cluster does not respond
             description: |-
               A node has stopped, or cannot be reached. It still counts as a voter. First step: `dunlin nodes list` shows which node. Start it, or remove it if it will not come back.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlinnodemissing
-            dashboard_url: https://grafana.example/d/dunlin-nodes
+            runbook: docs/operating/alerts.md#dunlinnodemissing
+            dashboard: dunlin-nodes
         - alert: DunlinNoStandby
           expr: |-
             max by (cluster, namespace) (dunlin_shards_without_standby) > 0
@@ -369,8 +369,8 @@ spec:
               Some shards are in one process only
             description: |-
               Their channels lose their history if this process dies. Do not restart a node now. First step: `dunlin nodes list` shows whether a node is down or drains.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlinnostandby
-            dashboard_url: https://grafana.example/d/dunlin-nodes
+            runbook: docs/operating/alerts.md#dunlinnostandby
+            dashboard: dunlin-nodes
         - alert: DunlinHistoryLost
           expr: |-
             sum by (cluster, namespace) (increase(dunlin_gaps_announced_total{reason="epoch"}[10m])) > 0
@@ -381,8 +381,8 @@ spec:
               Channels have lost their history
             description: |-
               The only node that had them has died. Subscribers were informed of the gap. First step: `dunlin inspect events` shows which nodes died.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlinhistorylost
-            dashboard_url: https://grafana.example/d/dunlin-nodes
+            runbook: docs/operating/alerts.md#dunlinhistorylost
+            dashboard: dunlin-nodes
         - alert: DunlinProcessDown
           expr: |-
             up{job=~"dunlin-gateway|dunlin-node"} == 0
@@ -394,8 +394,8 @@ spec:
               A process is down, or refuses Prometheus
             description: |-
               Prometheus cannot scrape {{ $labels.pod }} {{ $labels.instance }}. First step: Check that the process runs. If it does, the targets page of Prometheus has the error.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlinprocessdown
-            dashboard_url: https://grafana.example/d/dunlin-overview
+            runbook: docs/operating/alerts.md#dunlinprocessdown
+            dashboard: dunlin-overview
         - alert: DunlinProcessRestarts
           expr: |-
             max by (cluster, namespace, pod, instance) (changes(process_start_time_seconds{job=~"dunlin-gateway|dunlin-node"}[1h])) > 4
@@ -406,8 +406,8 @@ spec:
               A process restarts again and again
             description: |-
               {{ $labels.pod }} {{ $labels.instance }} has restarted {{ $value }} times in an hour. Each time, its clients reconnect or its shards move. First step: Read the end of its log before a restart. If there is no error, check the memory limit.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlinprocessrestarts
-            dashboard_url: https://grafana.example/d/dunlin-overview
+            runbook: docs/operating/alerts.md#dunlinprocessrestarts
+            dashboard: dunlin-overview
         - alert: DunlinBusDisconnected
           expr: |-
             min by (cluster, namespace, pod, instance) (dunlin_bus_connected) == 0
@@ -419,8 +419,8 @@ spec:
               A process has lost NATS
             description: |-
               Clients of a gateway without NATS receive nothing. A node without NATS gives its shards to others. First step: The log of {{ $labels.pod }} {{ $labels.instance }} has the reason.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlinbusdisconnected
-            dashboard_url: https://grafana.example/d/dunlin-nodes
+            runbook: docs/operating/alerts.md#dunlinbusdisconnected
+            dashboard: dunlin-nodes
         - alert: DunlinBusPermission
           expr: |-
             max by (cluster, namespace, pod, instance) (dunlin_bus_refused_subjects) > 0
@@ -432,8 +432,8 @@ spec:
               NATS refuses a permission
             description: |-
               The NATS user of {{ $labels.pod }} {{ $labels.instance }} may not use a subject that Dunlin needs. First step: The log names the subject. Compare the permissions with docs/operating/bus.md.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlinbuspermission
-            dashboard_url: https://grafana.example/d/dunlin-nodes
+            runbook: docs/operating/alerts.md#dunlinbuspermission
+            dashboard: dunlin-nodes
         - alert: DunlinBusOverrun
           expr: |-
             sum by (cluster, namespace, pod, instance) (rate(dunlin_bus_dropped_total[5m]) + rate(dunlin_bus_unsent_total[5m])) > 0
@@ -446,8 +446,8 @@ spec:
               A process is too slow for its messages
             description: |-
               {{ $labels.pod }} {{ $labels.instance }} drops messages from or to NATS. They are sent again, which costs time. First step: Check the CPU of this process.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlinbusoverrun
-            dashboard_url: https://grafana.example/d/dunlin-nodes
+            runbook: docs/operating/alerts.md#dunlinbusoverrun
+            dashboard: dunlin-nodes
         - alert: DunlinBusLossy
           expr: |-
             sum by (cluster, namespace, pod, instance) (rate(dunlin_link_fallbacks_total[5m])) > 0
@@ -459,8 +459,8 @@ spec:
               NATS loses more messages than nodes can repair
             description: |-
               {{ $labels.pod }} {{ $labels.instance }} has to ask for whole channels, which delays deliveries. First step: Check the logs of the NATS servers for restarts and slow consumers.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlinbuslossy
-            dashboard_url: https://grafana.example/d/dunlin-nodes
+            runbook: docs/operating/alerts.md#dunlinbuslossy
+            dashboard: dunlin-nodes
         - alert: DunlinRuntimeLag
           expr: |-
             dunlin:runtime_lag_seconds:p99 > 0.1
@@ -473,8 +473,8 @@ spec:
               A process is short of CPU
             description: |-
               Tasks of {{ $labels.pod }} {{ $labels.instance }} wait for a thread, so everything in this process is late. First step: Check whether the CPU is throttled, or used by something else.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlinruntimelag
-            dashboard_url: https://grafana.example/d/dunlin-gateways
+            runbook: docs/operating/alerts.md#dunlinruntimelag
+            dashboard: dunlin-gateways
         - alert: DunlinReplicationSlow
           expr: |-
             histogram_quantile(0.99, sum by (cluster, namespace, pod, instance, le) (rate(dunlin_replication_lag_seconds_bucket[5m]))) > 0.1
@@ -486,8 +486,8 @@ spec:
               Standbys confirm slowly
             description: |-
               Publishes at {{ $labels.pod }} {{ $labels.instance }} wait for it. At 300 ms the node stops serving. First step: `dunlin inspect shard N` shows which standby is behind.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlinreplicationslow
-            dashboard_url: https://grafana.example/d/dunlin-nodes
+            runbook: docs/operating/alerts.md#dunlinreplicationslow
+            dashboard: dunlin-nodes
         - alert: DunlinNodePauses
           expr: |-
             sum by (cluster, namespace, pod, instance, lease) (rate(dunlin_owner_paused_seconds_total[5m]))
@@ -500,8 +500,8 @@ spec:
               A node pauses again and again
             description: |-
               The leases of {{ $labels.pod }} {{ $labels.instance }} run out (lease: {{ $labels.lease }}). Requests to its channels wait meanwhile. First step: Its log names what it waits for. `node`: the leader. `pair`: a standby.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlinnodepauses
-            dashboard_url: https://grafana.example/d/dunlin-nodes
+            runbook: docs/operating/alerts.md#dunlinnodepauses
+            dashboard: dunlin-nodes
         - alert: DunlinDiskSlow
           expr: |-
             histogram_quantile(0.99, sum by (cluster, namespace, pod, instance, le) (rate(dunlin_raft_fsync_duration_seconds_bucket[15m]))) > 0.1
@@ -513,8 +513,8 @@ spec:
               The disk of a node is slow
             description: |-
               Decisions of the cluster wait for it, so another node takes over later when one fails. First step: Find out what else writes to the disk of {{ $labels.pod }} {{ $labels.instance }}.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlindiskslow
-            dashboard_url: https://grafana.example/d/dunlin-nodes
+            runbook: docs/operating/alerts.md#dunlindiskslow
+            dashboard: dunlin-nodes
         - alert: DunlinLeaderChanges
           expr: |-
             max by (cluster, namespace) (increase(dunlin_raft_leader_changes_total[15m])) > 3
@@ -526,8 +526,8 @@ spec:
               The leader changes again and again
             description: |-
               During each change, no node can take over from a failed one. First step: Look for a node with a high "Runtime lag" or a slow disk.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlinleaderchanges
-            dashboard_url: https://grafana.example/d/dunlin-nodes
+            runbook: docs/operating/alerts.md#dunlinleaderchanges
+            dashboard: dunlin-nodes
         - alert: DunlinGatewayDeclaredDead
           expr: |-
             sum by (cluster, namespace, pod, instance) (increase(dunlin_declared_gone_total[1h])) > 3
@@ -538,8 +538,8 @@ spec:
               A gateway stalls again and again
             description: |-
               Nodes received nothing from {{ $labels.pod }} {{ $labels.instance }} for 2 s, several times in an hour. Publishes under way ended with `unknown_outcome`. First step: Check the CPU of this gateway, then its connection to NATS.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlingatewaydeclareddead
-            dashboard_url: https://grafana.example/d/dunlin-gateways
+            runbook: docs/operating/alerts.md#dunlingatewaydeclareddead
+            dashboard: dunlin-gateways
         - alert: DunlinErrors
           expr: |-
             sum by (cluster, namespace, pod, instance, kind, source) (increase(dunlin_errors_total[10m])) > 0
@@ -550,8 +550,8 @@ spec:
               A process reports errors
             description: |-
               {{ $labels.pod }} {{ $labels.instance }} reports {{ $labels.kind }} ({{ $labels.source }}). First step: Read the log of this process at that time.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlinerrors
-            dashboard_url: https://grafana.example/d/dunlin-gateways
+            runbook: docs/operating/alerts.md#dunlinerrors
+            dashboard: dunlin-gateways
         - alert: DunlinNamespacesDiffer
           expr: |-
             max by (cluster, namespace) (dunlin_namespaces_differ) > 0
@@ -563,8 +563,8 @@ spec:
               Nodes have different namespaces
             description: |-
               Each channel follows the configuration of the node that owns it at the moment. First step: Compare the output of `dunlin config node` on all nodes.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlinnamespacesdiffer
-            dashboard_url: https://grafana.example/d/dunlin-nodes
+            runbook: docs/operating/alerts.md#dunlinnamespacesdiffer
+            dashboard: dunlin-nodes
         - alert: DunlinClusterNameTaken
           expr: |-
             sum by (cluster, namespace, kind) (increase(dunlin_strangers_total[10m])) > 0
@@ -576,8 +576,8 @@ spec:
               Two clusters have the same name on one NATS
             description: |-
               Processes receive messages of the other cluster, and ignore them. First step: The log names the other cluster. Set another `cluster` name for one of them.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlinclusternametaken
-            dashboard_url: https://grafana.example/d/dunlin-nodes
+            runbook: docs/operating/alerts.md#dunlinclusternametaken
+            dashboard: dunlin-nodes
         - alert: DunlinCertificateExpires
           expr: |-
             min by (cluster, namespace, pod, instance, use) (dunlin_certificate_expiry_timestamp_seconds > 0) - time() < 3 * 86400
@@ -591,8 +591,8 @@ spec:
               A certificate is about to expire
             description: |-
               The certificate of {{ $labels.pod }} {{ $labels.instance }} for connections of type {{ $labels.use }} is about to expire. These connections then fail. First step: Renew the certificate now.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlincertificateexpires
-            dashboard_url: https://grafana.example/d/dunlin-overview
+            runbook: docs/operating/alerts.md#dunlincertificateexpires
+            dashboard: dunlin-overview
         - alert: DunlinCertificateExpires
           expr: |-
             min by (cluster, namespace, pod, instance, use) (dunlin_certificate_expiry_timestamp_seconds > 0) - time() < 14 * 86400
@@ -606,8 +606,8 @@ spec:
               A certificate should have been renewed
             description: |-
               The certificate of {{ $labels.pod }} {{ $labels.instance }} for connections of type {{ $labels.use }} was not renewed in time. First step: Renew the certificate, and find out why that did not happen by itself.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlincertificateexpires
-            dashboard_url: https://grafana.example/d/dunlin-overview
+            runbook: docs/operating/alerts.md#dunlincertificateexpires
+            dashboard: dunlin-overview
         - alert: DunlinCertificateRejected
           expr: |-
             sum by (cluster, namespace, pod, instance) (increase(dunlin_certificate_reloads_total{result="failed"}[1h])) > 0
@@ -620,8 +620,8 @@ spec:
               A renewed certificate cannot be used
             description: |-
               {{ $labels.pod }} {{ $labels.instance }} still uses the previous certificate, which will expire. First step: The log names the file and what is wrong with it.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlincertificaterejected
-            dashboard_url: https://grafana.example/d/dunlin-overview
+            runbook: docs/operating/alerts.md#dunlincertificaterejected
+            dashboard: dunlin-overview
         - alert: DunlinKeysStale
           expr: |-
             max by (cluster, namespace, app, issuer) (dunlin_jwks_age_seconds) > 3600
@@ -633,8 +633,8 @@ spec:
               The keys of an issuer were not fetched for an hour
             description: |-
               App {{ $labels.app }} accepts no token with a new key of {{ $labels.issuer }}. After 24 hours it accepts none of its tokens. First step: `dunlin status` names the gateways, the address and the error.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlinkeysstale
-            dashboard_url: https://grafana.example/d/dunlin-gateways
+            runbook: docs/operating/alerts.md#dunlinkeysstale
+            dashboard: dunlin-gateways
         - alert: DunlinConfigRejected
           expr: |-
             sum by (cluster, namespace, pod, instance) (increase(dunlin_config_reloads_total{result="failed"}[1h])) > 0
@@ -648,8 +648,8 @@ spec:
               A changed configuration file is not valid
             description: |-
               {{ $labels.pod }} {{ $labels.instance }} keeps its earlier configuration, and will not start with this file. First step: The log names the line and what is wrong with it.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlinconfigrejected
-            dashboard_url: https://grafana.example/d/dunlin-overview
+            runbook: docs/operating/alerts.md#dunlinconfigrejected
+            dashboard: dunlin-overview
         - alert: DunlinVersionsDiffer
           expr: |-
             count by (cluster, namespace) (count by (cluster, namespace, version, commit) (dunlin_build_info)) > 1
@@ -661,8 +661,8 @@ spec:
               Processes have had different versions for hours
             description: |-
               An upgrade has probably stopped halfway. First step: The panel "Versions" shows which processes are behind. Complete the upgrade, or go back.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlinversionsdiffer
-            dashboard_url: https://grafana.example/d/dunlin-overview
+            runbook: docs/operating/alerts.md#dunlinversionsdiffer
+            dashboard: dunlin-overview
     - name: dunlin-clients
       rules:
         - alert: DunlinGatewaysFull
@@ -676,8 +676,8 @@ spec:
               All gateways are full
             description: |-
               Each has at least 95 % of the clients that it accepts. New clients have no other gateway to go to. First step: Add gateways.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlingatewaysfull
-            dashboard_url: https://grafana.example/d/dunlin-gateways
+            runbook: docs/operating/alerts.md#dunlingatewaysfull
+            dashboard: dunlin-gateways
         - alert: DunlinGatewayFull
           expr: |-
             dunlin:gateway_fill:ratio >= 0.95
@@ -690,8 +690,8 @@ spec:
               A gateway has no room for new clients
             description: |-
               {{ $labels.pod }} {{ $labels.instance }} refuses new clients, or sends them on to other gateways. First step: The panel "Share of the clients that a gateway accepts" shows whether the others have room.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlingatewayfull
-            dashboard_url: https://grafana.example/d/dunlin-gateways
+            runbook: docs/operating/alerts.md#dunlingatewayfull
+            dashboard: dunlin-gateways
         - alert: DunlinGatewaysFull
           expr: |-
             sum by (cluster, namespace) (dunlin_connected_clients) / (sum by (cluster, namespace) (dunlin_connections_max) > 0) > 0.8
@@ -703,8 +703,8 @@ spec:
               The gateways are almost full
             description: |-
               They have more than 80 % of the clients that they accept. Full gateways refuse clients. First step: Add a gateway.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlingatewaysfull
-            dashboard_url: https://grafana.example/d/dunlin-gateways
+            runbook: docs/operating/alerts.md#dunlingatewaysfull
+            dashboard: dunlin-gateways
         - alert: DunlinClientChurn
           expr: |-
             sum by (cluster, namespace) (rate(dunlin_disconnects_total{reason!="shutdown"}[10m])) > dunlin:connected_clients:sum / 90
@@ -717,8 +717,8 @@ spec:
               Connections last less than 90 s on average
             description: |-
               Something ends them early, and clients connect again and again. First step: The panel "Disconnects" shows the reasons, and "Connection lifetime" whether a proxy has a time limit.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlinclientchurn
-            dashboard_url: https://grafana.example/d/dunlin-gateways
+            runbook: docs/operating/alerts.md#dunlinclientchurn
+            dashboard: dunlin-gateways
         - alert: DunlinRateLimited
           expr: |-
             sum by (cluster, namespace, limiter) (rate(dunlin_rate_limit_triggered_total[5m])) > 1
@@ -730,8 +730,8 @@ spec:
               Clients or backends exceed a limit
             description: |-
               The limiter {{ $labels.limiter }} refuses {{ $value | humanize }} operations per second. First step: docs/operating/limits.md has the setting and the likely cause for each limiter.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlinratelimited
-            dashboard_url: https://grafana.example/d/dunlin-gateways
+            runbook: docs/operating/alerts.md#dunlinratelimited
+            dashboard: dunlin-gateways
         - alert: DunlinSignaturesRefused
           expr: |-
             sum by (cluster, namespace, reason) (rate(dunlin_auth_failures_total{reason!="mastodon_token"}[5m])) > 1
@@ -743,8 +743,8 @@ spec:
               Many signatures are refused
             description: |-
               Clients cannot subscribe, or backends cannot publish ({{ $labels.reason }}). First step: Find out whether the secret of an app was changed on one side only.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlinsignaturesrefused
-            dashboard_url: https://grafana.example/d/dunlin-gateways
+            runbook: docs/operating/alerts.md#dunlinsignaturesrefused
+            dashboard: dunlin-gateways
     - name: dunlin-webhooks
       rules:
         - alert: DunlinWebhooksLate
@@ -758,8 +758,8 @@ spec:
               Webhooks wait for an endpoint
             description: |-
               The endpoint {{ $labels.endpoint }} of app {{ $labels.app }} fails or is too slow. First step: Run `dunlin jobs` to see its last answer.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlinwebhookslate
-            dashboard_url: https://grafana.example/d/dunlin-nodes
+            runbook: docs/operating/alerts.md#dunlinwebhookslate
+            dashboard: dunlin-nodes
         - alert: DunlinWebhooksGivenUp
           expr: |-
             sum by (cluster, namespace, app, endpoint, reason) (increase(dunlin_jobs_final_failures_total[15m])) > 0
@@ -770,8 +770,8 @@ spec:
               Webhooks were given up
             description: |-
               Events for {{ $labels.endpoint }} of app {{ $labels.app }} were not delivered: {{ $labels.reason }}. First step: Run `dunlin jobs --state failed`.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlinwebhooksgivenup
-            dashboard_url: https://grafana.example/d/dunlin-nodes
+            runbook: docs/operating/alerts.md#dunlinwebhooksgivenup
+            dashboard: dunlin-nodes
     - name: dunlin-mastodon
       rules:
         - alert: DunlinRedisDown
@@ -785,8 +785,8 @@ spec:
               A node has no connection to Redis
             description: |-
               Clients of Mastodon stay connected, but miss the events of its channels. First step: Read the reason in the log of {{ $labels.pod }} {{ $labels.instance }}.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlinredisdown
-            dashboard_url: https://grafana.example/d/dunlin-mastodon
+            runbook: docs/operating/alerts.md#dunlinredisdown
+            dashboard: dunlin-mastodon
         - alert: DunlinPostgresFails
           expr: |-
             sum by (cluster, namespace, pod, instance) (rate(dunlin_mastodon_queries_total{result="failed"}[5m]))
@@ -799,8 +799,8 @@ spec:
               Queries to PostgreSQL fail
             description: |-
               New clients of Mastodon are refused, and public statuses are withheld. First step: Read the reason in the log of {{ $labels.pod }} {{ $labels.instance }}.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlinpostgresfails
-            dashboard_url: https://grafana.example/d/dunlin-mastodon
+            runbook: docs/operating/alerts.md#dunlinpostgresfails
+            dashboard: dunlin-mastodon
     - name: dunlin-conditions
       rules:
         - alert: DunlinCondition
@@ -823,8 +823,8 @@ spec:
               Clients or backends are not served
             description: |-
               The condition {{ $labels.condition }} is raised. Processes that report it: {{ $value }}. First step: `dunlin status` names the processes, the cause and what to do.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlincondition
-            dashboard_url: https://grafana.example/d/dunlin-overview
+            runbook: docs/operating/alerts.md#dunlincondition
+            dashboard: dunlin-overview
         - alert: DunlinCondition
           expr: |-
             count by (cluster, namespace, condition) (dunlin_conditions{impact="loss", alert=""} > 0)
@@ -836,8 +836,8 @@ spec:
               Messages or webhooks are lost
             description: |-
               The condition {{ $labels.condition }} is raised. Processes that report it: {{ $value }}. First step: `dunlin status` names the processes, the cause and what to do.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlincondition
-            dashboard_url: https://grafana.example/d/dunlin-overview
+            runbook: docs/operating/alerts.md#dunlincondition
+            dashboard: dunlin-overview
         - alert: DunlinCondition
           expr: |-
             count by (cluster, namespace, condition) (dunlin_conditions{impact="possible_loss", alert=""} > 0)
@@ -850,8 +850,8 @@ spec:
               Messages or webhooks may be lost
             description: |-
               The condition {{ $labels.condition }} is raised. Processes that report it: {{ $value }}. First step: `dunlin status` names the processes, the cause and what to do.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlincondition
-            dashboard_url: https://grafana.example/d/dunlin-overview
+            runbook: docs/operating/alerts.md#dunlincondition
+            dashboard: dunlin-overview
         - alert: DunlinCondition
           expr: |-
             count by (cluster, namespace, condition) (dunlin_conditions{impact="risk", alert=""} > 0)
@@ -864,8 +864,8 @@ spec:
               Everything is served, but a person has to act
             description: |-
               The condition {{ $labels.condition }} is raised. Processes that report it: {{ $value }}. First step: `dunlin status` names the processes, the cause and what to do.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlincondition
-            dashboard_url: https://grafana.example/d/dunlin-overview
+            runbook: docs/operating/alerts.md#dunlincondition
+            dashboard: dunlin-overview
     - name: dunlin-budgets
       rules:
         - alert: DunlinErrorBudgetBurn
@@ -883,8 +883,8 @@ spec:
               Too many clients are refused because gateways are full
             description: |-
               At this rate, the errors allowed for 30 days are used up within 3 days. First step: Add gateways, or raise `connections_max`.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlinerrorbudgetburn
-            dashboard_url: https://grafana.example/d/dunlin-overview
+            runbook: docs/operating/alerts.md#dunlinerrorbudgetburn
+            dashboard: dunlin-overview
         - alert: DunlinErrorBudgetBurn
           expr: |-
             dunlin:slo_error_ratio:6h{slo="connect"} > 6 * 0.001
@@ -900,8 +900,8 @@ spec:
               Too many clients are refused because gateways are full
             description: |-
               At this rate, the errors allowed for 30 days are used up within 5 days. First step: Add gateways, or raise `connections_max`.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlinerrorbudgetburn
-            dashboard_url: https://grafana.example/d/dunlin-overview
+            runbook: docs/operating/alerts.md#dunlinerrorbudgetburn
+            dashboard: dunlin-overview
         - alert: DunlinErrorBudgetBurn
           expr: |-
             dunlin:slo_error_ratio:1d{slo="connect"} > 3 * 0.001
@@ -917,8 +917,8 @@ spec:
               Too many clients are refused because gateways are full
             description: |-
               At this rate, the errors allowed for 30 days are used up within 10 days. First step: Add gateways, or raise `connections_max`.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlinerrorbudgetburn
-            dashboard_url: https://grafana.example/d/dunlin-overview
+            runbook: docs/operating/alerts.md#dunlinerrorbudgetburn
+            dashboard: dunlin-overview
         - alert: DunlinErrorBudgetBurn
           expr: |-
             dunlin:slo_error_ratio:3d{slo="connect"} > 1 * 0.001
@@ -934,8 +934,8 @@ spec:
               Too many clients are refused because gateways are full
             description: |-
               At this rate, the errors allowed for 30 days are used up within 30 days. First step: Add gateways, or raise `connections_max`.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlinerrorbudgetburn
-            dashboard_url: https://grafana.example/d/dunlin-overview
+            runbook: docs/operating/alerts.md#dunlinerrorbudgetburn
+            dashboard: dunlin-overview
         - alert: DunlinErrorBudgetBurn
           expr: |-
             dunlin:slo_error_ratio:1h{slo="latency"} > 14.4 * 0.01
@@ -951,8 +951,8 @@ spec:
               Too many deliveries take longer than 250 ms
             description: |-
               At this rate, the errors allowed for 30 days are used up within 3 days. First step: The panel "Runtime lag" shows whether one gateway is slow, or all.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlinerrorbudgetburn
-            dashboard_url: https://grafana.example/d/dunlin-overview
+            runbook: docs/operating/alerts.md#dunlinerrorbudgetburn
+            dashboard: dunlin-overview
         - alert: DunlinErrorBudgetBurn
           expr: |-
             dunlin:slo_error_ratio:6h{slo="latency"} > 6 * 0.01
@@ -968,8 +968,8 @@ spec:
               Too many deliveries take longer than 250 ms
             description: |-
               At this rate, the errors allowed for 30 days are used up within 5 days. First step: The panel "Runtime lag" shows whether one gateway is slow, or all.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlinerrorbudgetburn
-            dashboard_url: https://grafana.example/d/dunlin-overview
+            runbook: docs/operating/alerts.md#dunlinerrorbudgetburn
+            dashboard: dunlin-overview
         - alert: DunlinErrorBudgetBurn
           expr: |-
             dunlin:slo_error_ratio:1d{slo="latency"} > 3 * 0.01
@@ -985,8 +985,8 @@ spec:
               Too many deliveries take longer than 250 ms
             description: |-
               At this rate, the errors allowed for 30 days are used up within 10 days. First step: The panel "Runtime lag" shows whether one gateway is slow, or all.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlinerrorbudgetburn
-            dashboard_url: https://grafana.example/d/dunlin-overview
+            runbook: docs/operating/alerts.md#dunlinerrorbudgetburn
+            dashboard: dunlin-overview
         - alert: DunlinErrorBudgetBurn
           expr: |-
             dunlin:slo_error_ratio:3d{slo="latency"} > 1 * 0.01
@@ -1002,8 +1002,8 @@ spec:
               Too many deliveries take longer than 250 ms
             description: |-
               At this rate, the errors allowed for 30 days are used up within 30 days. First step: The panel "Runtime lag" shows whether one gateway is slow, or all.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlinerrorbudgetburn
-            dashboard_url: https://grafana.example/d/dunlin-overview
+            runbook: docs/operating/alerts.md#dunlinerrorbudgetburn
+            dashboard: dunlin-overview
         - alert: DunlinErrorBudgetBurn
           expr: |-
             dunlin:slo_error_ratio:1h{slo="publish"} > 14.4 * 0.001
@@ -1019,8 +1019,8 @@ spec:
               Too many publishes fail
             description: |-
               At this rate, the errors allowed for 30 days are used up within 3 days. First step: The gateway logs have the error codes. `dunlin inspect shards` shows shards that are not served.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlinerrorbudgetburn
-            dashboard_url: https://grafana.example/d/dunlin-overview
+            runbook: docs/operating/alerts.md#dunlinerrorbudgetburn
+            dashboard: dunlin-overview
         - alert: DunlinErrorBudgetBurn
           expr: |-
             dunlin:slo_error_ratio:6h{slo="publish"} > 6 * 0.001
@@ -1036,8 +1036,8 @@ spec:
               Too many publishes fail
             description: |-
               At this rate, the errors allowed for 30 days are used up within 5 days. First step: The gateway logs have the error codes. `dunlin inspect shards` shows shards that are not served.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlinerrorbudgetburn
-            dashboard_url: https://grafana.example/d/dunlin-overview
+            runbook: docs/operating/alerts.md#dunlinerrorbudgetburn
+            dashboard: dunlin-overview
         - alert: DunlinErrorBudgetBurn
           expr: |-
             dunlin:slo_error_ratio:1d{slo="publish"} > 3 * 0.001
@@ -1053,8 +1053,8 @@ spec:
               Too many publishes fail
             description: |-
               At this rate, the errors allowed for 30 days are used up within 10 days. First step: The gateway logs have the error codes. `dunlin inspect shards` shows shards that are not served.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlinerrorbudgetburn
-            dashboard_url: https://grafana.example/d/dunlin-overview
+            runbook: docs/operating/alerts.md#dunlinerrorbudgetburn
+            dashboard: dunlin-overview
         - alert: DunlinErrorBudgetBurn
           expr: |-
             dunlin:slo_error_ratio:3d{slo="publish"} > 1 * 0.001
@@ -1070,8 +1070,8 @@ spec:
               Too many publishes fail
             description: |-
               At this rate, the errors allowed for 30 days are used up within 30 days. First step: The gateway logs have the error codes. `dunlin inspect shards` shows shards that are not served.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlinerrorbudgetburn
-            dashboard_url: https://grafana.example/d/dunlin-overview
+            runbook: docs/operating/alerts.md#dunlinerrorbudgetburn
+            dashboard: dunlin-overview
     - name: dunlin-kubernetes
       rules:
         - alert: DunlinGatewaysAtMaximum
@@ -1086,8 +1086,8 @@ spec:
               The autoscaler has no gateways left to add
             description: |-
               More clients will fill the gateways that there are. First step: Raise the maximum of the autoscaler if the machines have room.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlingatewaysatmaximum
-            dashboard_url: https://grafana.example/d/dunlin-gateways
+            runbook: docs/operating/alerts.md#dunlingatewaysatmaximum
+            dashboard: dunlin-gateways
         - alert: DunlinVolumeFull
           expr: |-
             kubelet_volume_stats_available_bytes{persistentvolumeclaim=~"data-.*dunlin.*"}
@@ -1100,8 +1100,8 @@ spec:
               The volume of a node is almost full
             description: |-
               A node that cannot write to {{ $labels.persistentvolumeclaim }} exits. First step: Find out what else is on the volume, or enlarge it.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlinvolumefull
-            dashboard_url: https://grafana.example/d/dunlin-nodes
+            runbook: docs/operating/alerts.md#dunlinvolumefull
+            dashboard: dunlin-nodes
         - alert: DunlinMemoryNearLimit
           expr: |-
             max by (namespace, pod) (container_memory_working_set_bytes{container=~"gateway|node", pod=~".*dunlin.*"})
@@ -1114,5 +1114,5 @@ spec:
               A pod is close to its memory limit
             description: |-
               Kubernetes kills {{ $labels.pod }} at the limit. A gateway then loses all its clients at once. First step: Raise the limit, or lower `connections_max` of a gateway or `memory_budget` of a node.
-            runbook_url: https://dunlin.example/operating/alerts.md#dunlinmemorynearlimit
-            dashboard_url: https://grafana.example/d/dunlin-gateways
+            runbook: docs/operating/alerts.md#dunlinmemorynearlimit
+            dashboard: dunlin-gateways

@@ -53,7 +53,7 @@ test("each alert has a section in docs/operating/alerts.md, and each section an 
     assert.match(section, /\.\s+Watch .+\.\n/, `${name} needs a step, and then what to watch`);
   }
   for (const rule of rules.split("- alert: ").slice(1)) assert.match(rule, /First step: \S/);
-  const links = [...rules.matchAll(/runbook_url: .*#(\w+)$/gm)].map(([, anchor]) => anchor);
+  const links = [...rules.matchAll(/runbook: docs\/operating\/alerts\.md#(\w+)$/gm)].map(([, anchor]) => anchor);
   assert.deepEqual(new Set(links), new Set([...alerts].map((name) => name.toLowerCase())));
 });
 
@@ -86,7 +86,7 @@ test("the configurations in docs/operating/monitoring.md are valid", (t) => {
 
 test("links from alerts lead to a dashboard", () => {
   const uids = new Set(dashboards.map(({ uid }) => uid));
-  for (const [, uid] of rules.matchAll(/dashboard_url: .*\/([\w-]+)$/gm)) assert.ok(uids.has(uid), uid);
+  for (const [, uid] of rules.matchAll(/^ +dashboard: (.*)$/gm)) assert.ok(uids.has(uid), uid);
 });
 
 test("dashboards are complete, and both forms have the same panels", () => {

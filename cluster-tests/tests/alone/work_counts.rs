@@ -113,17 +113,9 @@ async fn a_parallel_batch_needs_few_bus_messages() -> Result<()> {
 async fn a_publication_wakes_the_nodes_few_times() -> Result<()> {
     let cluster = start(3, 2, None).await?;
     let switches = || {
-        let mut sum = 0;
-        for node in cluster.nodes.values() {
-            for thread in procfs::process::Process::new(node.pid().try_into()?)?.tasks()? {
-                // A thread of the blocking pool may just have ended.
-                let status = thread.and_then(|thread| thread.status()).ok();
-                sum += status
-                    .and_then(|status| status.voluntary_ctxt_switches)
-                    .unwrap_or_default();
-            }
-        }
-        anyhow::Ok(sum as f64)
+        let of_nodes = (cluster.nodes.values())
+            .map(|node| cluster_tests::system::voluntary_switches(node.pid()));
+        anyhow::Ok(of_nodes.sum::<Result<u64>>()? as f64)
     };
     let measure = async |load| {
         let before = switches()?;

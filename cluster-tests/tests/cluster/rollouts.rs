@@ -84,7 +84,8 @@ impl Pods {
 #[tokio::test]
 async fn hooks_refuse_unsafe_changes_allow_repairs_and_remove_members() -> Result<()> {
     let mut pods = Pods::new().await?;
-    pods.expect("--replicas=3 --revision=A", 0, "no cluster runs")
+    // A network policy refuses connections in the same way as a pod without its process.
+    pods.expect("--replicas=3 --revision=A", 69, "could not find out")
         .await;
     for ordinal in 0..4 {
         pods.start(ordinal).await?;
@@ -131,6 +132,20 @@ async fn hooks_refuse_unsafe_changes_allow_repairs_and_remove_members() -> Resul
     pods.cluster.kill_node("pod-2").await?;
     pods.expect("--replicas=3 --revision=B", 0, "2 nodes answer")
         .await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn unknown_names_prove_that_no_cluster_runs() -> Result<()> {
+    // A label of more than 63 bytes is unknown without a question to a name server.
+    let host = "a".repeat(64);
+    let line =
+        format!("nodes check --statefulset=pod --replicas=3 --pod-admin=http://{host}-{{}}:9611");
+    let ended = run(line.split(' ')).await?;
+    assert_eq!(
+        ended.stdout, "no cluster runs, so the change is safe\n",
+        "{ended:?}"
+    );
     Ok(())
 }
 

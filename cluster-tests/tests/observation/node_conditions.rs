@@ -16,7 +16,7 @@ use cluster_tests::single::{AbsentClient, Single};
 use cluster_tests::traffic::Publisher;
 use cluster_tests::{PATIENCE, eventually, pace};
 use rcgen::{CertificateParams, Issuer, KeyPair};
-use rustix::process::{Pid, Resource, Rlimit, prlimit};
+use rustix::process::Rlimit;
 use serde_json::json;
 use tokio::net::TcpStream;
 use tokio::time::Instant;
@@ -146,8 +146,7 @@ async fn clients_leave_files_for_the_log_and_for_status() -> Result<()> {
     let mut publisher = Publisher::connect(&server.clients).await?;
     let limit = fs::read_dir(format!("/proc/{}/fd", server.pid()))?.count() as u64 + 20;
     let (current, maximum) = (Some(limit), Some(limit));
-    let pid = Pid::from_raw(server.pid().try_into()?);
-    prlimit(pid, Resource::Nofile, Rlimit { current, maximum })?;
+    cluster_tests::system::limit_files(server.pid(), Rlimit { current, maximum })?;
     let mut clients = Vec::new();
     for _ in 0..40 {
         clients.push(TcpStream::connect(&server.clients).await?);

@@ -12,15 +12,17 @@ use anyhow::Result;
 use cluster_tests::certificate::Certificate;
 use cluster_tests::client::{get, metric, metric_at};
 use cluster_tests::cluster::Cluster;
+use cluster_tests::eventually;
 use cluster_tests::nats::{Folder, NatsServer, free_address};
-use cluster_tests::process::{Dev, Tool, binary, command, command_of, run};
+use cluster_tests::process::{Dev, Tool, command, run};
 use cluster_tests::receiver::{Behaviour, Receiver};
 use cluster_tests::services::Service;
-use cluster_tests::{eventually, skipped};
 use proto::time::UnixTime;
 use rcgen::{CertificateParams, KeyPair, date_time_ymd};
-use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
+use rustix::process::{Resource, Rlimit, getrlimit};
 use tokio::net::TcpStream;
+
+use crate::commands::containers::first_process;
 
 use crate::configuration::stored_apps::{admin, greeted};
 
@@ -173,18 +175,8 @@ async fn certificates_need_attention_from_two_weeks_before_their_expiry() -> Res
 #[tokio::test]
 async fn a_gateway_without_free_files_is_reported_until_it_accepts_again() -> Result<()> {
     let server = Dev::start().await?;
-    let pid = Pid::from_raw(server.pid().try_into()?);
-    let all = getrlimit(Resource::Nofile).maximum;
-    let limit = |current| {
-        prlimit(
-            pid,
-            Resource::Nofile,
-            Rlimit {
-                current,
-                maximum: all,
-            },
-        )
-    };
+    let (pid, maximum) = (server.pid(), getrlimit(Resource::Nofile).maximum);
+    let limit = |current| cluster_tests::system::limit_files(pid, Rlimit { current, maximum });
     limit(Some(3))?;
     let _waiting = TcpStream::connect(&server.clients).await?;
     // The admin address cannot accept either.
@@ -193,7 +185,7 @@ async fn a_gateway_without_free_files_is_reported_until_it_accepts_again() -> Re
         server.log().lines().any(is_logged).then_some(())
     })
     .await;
-    limit(all)?;
+    limit(maximum)?;
     has_subjects(&server.admin, "accept_fails", 0).await;
     Ok(())
 }
@@ -227,24 +219,10 @@ async fn status_counts_the_apps_that_wait_for_their_webhooks() -> Result<()> {
 /// As under systemd's `ProcSubset=pid`.
 #[tokio::test]
 async fn a_process_knows_its_start_and_its_memory_without_most_of_proc() -> Result<()> {
-    const HIDE: &str = "mount -t proc -o subset=pid proc /proc && exec \"$0\" \"$@\"";
-    let hidden = || {
-        let namespaces = ["--map-root-user", "--mount", "--pid", "--kill-child"];
-        let mut unshare = command_of("unshare".as_ref(), namespaces);
-        unshare.args(["sh", "-c", HIDE]);
-        unshare
-    };
-    if !hidden()
-        .arg("true")
-        .output()
-        .await
-        .is_ok_and(|ended| ended.status.success())
-    {
-        skipped("tests may not mount /proc");
+    let Some(mut dev) = first_process("mount -t proc -o subset=pid proc /proc").await else {
         return Ok(());
-    }
-    let mut dev = hidden();
-    dev.arg(binary()).arg("dev").args(ANY_PORTS);
+    };
+    dev.arg("dev").args(ANY_PORTS);
     let before = UnixTime::now().secs() as f64;
     let server = Dev::start_command(dev).await?;
     let started = metric(&server, "process_start_time_seconds", &[]).await?;

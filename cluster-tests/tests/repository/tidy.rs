@@ -16,7 +16,10 @@ pub(crate) fn files(below: &str, ending: &str) -> Vec<PathBuf> {
             let skip = ["target", "node_modules", ".git"]
                 .iter()
                 .any(|name| path.ends_with(name));
-            if path.is_dir() && !skip {
+            if skip {
+                continue;
+            }
+            if path.is_dir() {
                 folders.push(path);
             } else if path.to_string_lossy().ends_with(ending) {
                 found.push(path);
@@ -294,4 +297,40 @@ fn tests_stop_processes_through_the_harness() {
         let may = path.ends_with("src/signals.rs") || path.ends_with("tidy.rs");
         assert!(may || !is_direct, "{}", path.display());
     }
+}
+
+/// Windows and macOS ignore case, and Git for Windows makes no symbolic links.
+#[test]
+fn a_clone_has_the_same_files_on_every_system() {
+    assert!(read(&repository().join(".gitattributes")).contains("\n* -text\n"));
+    let mut seen = std::collections::BTreeSet::new();
+    for path in files("", "") {
+        let name = path
+            .strip_prefix(repository())
+            .expect("inside")
+            .to_string_lossy();
+        let is_plain =
+            !path.is_symlink() && !name.contains([':', '?', '*', '"', '<', '>', '|', '\\']);
+        assert!(is_plain && seen.insert(name.to_lowercase()), "{name}");
+    }
+}
+
+#[test]
+fn one_module_of_a_crate_has_what_differs_between_systems() {
+    let mut modules = files("", ".rs");
+    modules.retain(|path| {
+        let text = read(path);
+        let product = text.split("#[cfg(test)]\nmod tests {").next();
+        product
+            .unwrap_or_default()
+            .contains(concat!("target_", "os"))
+    });
+    let expected = [
+        "cluster-tests/src/system.rs",
+        "dunlin/admin/src/telemetry/process.rs",
+        "dunlin/src/allocator.rs",
+        "proto/bus/src/system.rs",
+        "proto/src/time.rs",
+    ];
+    assert_eq!(modules, expected.map(|path| repository().join(path)));
 }

@@ -319,7 +319,7 @@ impl Reporter {
         if !self.demand.is_watched(now) {
             return;
         }
-        let bytes = crate::telemetry::process::resident_bytes();
+        let bytes = proto_bus::system::resident_bytes().unwrap_or(0);
         self.process.memory_mb = (bytes >> 20) as u32;
         self.process.pending = (self.admin.format() < Format::Three)
             .then(|| namespaces::pending(&self.parts, &self.namespaces));

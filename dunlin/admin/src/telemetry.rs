@@ -4,7 +4,7 @@ mod aliases;
 mod conditions;
 mod lag;
 pub mod output;
-pub mod process;
+mod process;
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Debug};

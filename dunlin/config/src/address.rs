@@ -8,11 +8,59 @@ use ipnet::IpNet;
 use proto::app::Secret;
 use serde::{Deserialize, Serialize, Serializer};
 
-use super::values::items;
+use super::indirect::Reference;
+use super::values::{clean, items};
 
 /// The error for an invalid address to listen on.
-pub(crate) const LISTEN: &str =
-    "expected IP:PORT, such as 127.0.0.1:6001 or [::1]:6001; host names are not supported";
+pub(crate) const LISTEN: &str = "expected IP:PORT, such as 127.0.0.1:6001 or [::1]:6001, or :PORT for all \
+    IPv4 addresses; host names are not supported";
+
+/// Parses an address to listen on. Its port can be a variable, as in `:$PORT`, because the image has no
+/// shell that would replace it.
+pub(crate) fn to_listen_on(text: &str) -> Result<SocketAddr, String> {
+    let (ip, port) = text.rsplit_once(':').ok_or(LISTEN)?;
+    let ip = if ip.is_empty() { "0.0.0.0" } else { ip };
+    let address = format!("{ip}:{}", port_of(port)?);
+    address.parse().map_err(|_| LISTEN.to_owned())
+}
+
+/// A port, or a variable that has one: `$NAME` or `${NAME}`.
+fn port_of(text: &str) -> Result<u16, String> {
+    let Some(name) = text.strip_prefix('$') else {
+        return text.parse().map_err(|_| LISTEN.to_owned());
+    };
+    let braced = name.strip_prefix('{').and_then(|it| it.strip_suffix('}'));
+    let variable = Reference::Variable(braced.unwrap_or(name).into());
+    let port = clean(&variable.read()?).parse();
+    port.map_err(|_| format!("{variable} is not a port from 0 to 65535"))
+}
+
+/// The setting `listen`, which can leave the IP address to the command.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Listen {
+    Port(u16),
+    Address(SocketAddr),
+}
+
+impl Listen {
+    pub(crate) fn or_at(self, ip: IpAddr) -> SocketAddr {
+        match self {
+            Self::Port(port) => (ip, port).into(),
+            Self::Address(address) => address,
+        }
+    }
+}
+
+impl FromStr for Listen {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        match text.contains(':') {
+            true => to_listen_on(text).map(Self::Address),
+            false => port_of(text).map(Self::Port),
+        }
+    }
+}
 
 /// The error for an invalid admin address.
 const ADMIN: &str = "expected IP:PORT, such as 127.0.0.1:9601, or a port of this machine; host names are not supported";
@@ -310,6 +358,33 @@ mod tests {
             assert!(!why.contains("ter2"), "{why}");
             assert!(why.contains("nats://HOST:PORT"), "{why}");
         }
+    }
+
+    #[test]
+    fn listen_takes_a_port_alone_and_all_addresses() {
+        let read = |text: &str| {
+            Ok(text
+                .parse::<Listen>()?
+                .or_at([127, 0, 0, 1].into())
+                .to_string())
+        };
+        for (text, address) in [
+            ("8080", "127.0.0.1:8080"),
+            (":8080", "0.0.0.0:8080"),
+            ("[::]:0", "[::]:0"),
+            ("10.0.0.1:1", "10.0.0.1:1"),
+        ] {
+            assert_eq!(read(text), Ok::<_, String>(address.into()));
+        }
+        for text in ["", ":", "65536", "::1", "localhost:1", "1.2.3.4", "80/tcp"] {
+            assert_eq!(read(text), Err(LISTEN.into()), "{text}");
+        }
+        assert!(
+            read(":${PATH}")
+                .unwrap_err()
+                .contains("variable PATH is not a port")
+        );
+        assert!(read("$NO_SUCH_PORT").unwrap_err().contains("NO_SUCH_PORT"));
     }
 
     #[test]

@@ -67,6 +67,11 @@ pub(super) fn text(name: &str) -> Option<String> {
     variable(name).map(|value| value.to_string_lossy().into_owned())
 }
 
+/// The port that a hosting platform has assigned.
+pub fn platform_port() -> Option<u16> {
+    text("PORT")?.parse().ok()
+}
+
 /// An unknown variable that begins with `DUNLIN_`.
 #[derive(Debug, PartialEq, Eq)]
 pub struct UnknownVariable {

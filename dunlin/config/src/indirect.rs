@@ -18,7 +18,7 @@ use super::values::trim;
 
 /// The keys whose value can be a reference, in addition to those of proxies and the headers of
 /// webhooks.
-const KEYS: [&str; 18] = [
+const KEYS: [&str; 19] = [
     "apps[].id",
     "apps[].key",
     "apps[].secret",
@@ -37,6 +37,7 @@ const KEYS: [&str; 18] = [
     "bus",
     "bus_password",
     "bus_user",
+    "listen",
 ];
 const HEADERS: &str = "apps[].webhooks[].headers.";
 

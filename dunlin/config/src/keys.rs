@@ -16,9 +16,10 @@ use super::app::MaskedSecret;
 use super::app_argument::AppText;
 use super::values::{self, List, LogFormat};
 use super::{
-    BusServers, HostPort, InvalidServers, LISTEN, TrustedProxies, admin_address, bus_login, written,
+    BusServers, HostPort, InvalidServers, TrustedProxies, admin_address, bus_login, written,
 };
 use crate::acme::{Directory, Domain, Email};
+use crate::address::{Listen, to_listen_on};
 use crate::host_name::HostName;
 use crate::http2::Http2;
 use crate::metric_names::Names;
@@ -89,16 +90,16 @@ pub(crate) struct ServerKeys {
 pub(crate) struct ClientKeys {
     /// Address for clients and backends [default: 0.0.0.0:6001; of `dev` 127.0.0.1:6001].
     ///
-    /// Port 0 takes any free port. With `acme`, the default port is 443.
-    #[arg(long, env = "DUNLIN_LISTEN", value_name = "IP:PORT", value_parser = values::by(listen_address))]
+    /// A port alone keeps the default IP address, and `:PORT` means all IPv4 addresses. In place of the port, `$PORT` names a variable, also without a shell. Port 0 takes any free port. With `acme`, the default port is 443.
+    #[arg(long, env = "DUNLIN_LISTEN", value_name = "IP:PORT", value_parser = values::text::<Listen>())]
     #[serde(deserialize_with = "written::optional")]
     #[schemars(with = "Option<String>")]
-    pub listen: Option<SocketAddr>,
+    pub listen: Option<Listen>,
     /// Another address for backends, in a private network [default: not set].
     ///
     /// The server API of Centrifuge is then only served there. It also has the HTTP API, `/health` and `/ready`, and never TLS.
-    #[arg(long, env = "DUNLIN_API_LISTEN", value_name = "IP:PORT", value_parser = values::by(listen_address))]
-    #[serde(deserialize_with = "written::optional")]
+    #[arg(long, env = "DUNLIN_API_LISTEN", value_name = "IP:PORT", value_parser = values::by(to_listen_on))]
+    #[serde(deserialize_with = "written::to_listen_on")]
     #[schemars(with = "Option<String>")]
     pub api_listen: Option<SocketAddr>,
     /// An app; replaces the apps of the configuration file.
@@ -132,8 +133,8 @@ pub(crate) struct ClientKeys {
     /// Another address for metrics and health checks, which needs no token [default: not set].
     ///
     /// If it has the port 9601, the default port of `admin` is 9602.
-    #[arg(long, env = "DUNLIN_METRICS_LISTEN", value_name = "IP:PORT", value_parser = values::by(listen_address))]
-    #[serde(deserialize_with = "written::optional")]
+    #[arg(long, env = "DUNLIN_METRICS_LISTEN", value_name = "IP:PORT", value_parser = values::by(to_listen_on))]
+    #[serde(deserialize_with = "written::to_listen_on")]
     #[schemars(with = "Option<String>")]
     pub metrics_listen: Option<SocketAddr>,
     /// Servers whose metric names are served beside Dunlin's: `soketi`, `sockudo`.
@@ -393,8 +394,8 @@ pub(crate) struct NodeKeys {
     #[serde(deserialize_with = "written::seconds")]
     pub disk_wait_s: Option<u32>,
     /// Address for connections from other nodes (QUIC, which uses UDP) [default: 127.0.0.1:7601].
-    #[arg(long, env = "DUNLIN_QUIC", value_name = "IP:PORT", value_parser = values::by(listen_address))]
-    #[serde(deserialize_with = "written::optional")]
+    #[arg(long, env = "DUNLIN_QUIC", value_name = "IP:PORT", value_parser = values::by(to_listen_on))]
+    #[serde(deserialize_with = "written::to_listen_on")]
     #[schemars(with = "Option<String>")]
     pub quic: Option<SocketAddr>,
     /// Address at which other nodes reach this node [default: the address of `quic`].
@@ -461,8 +462,4 @@ pub(crate) struct NodeKeys {
     #[arg(long, env = "DUNLIN_CERTS", value_name = "DIR", value_parser = values::path())]
     #[serde(deserialize_with = "written::optional")]
     pub certs: Option<PathBuf>,
-}
-
-fn listen_address(text: &str) -> Result<SocketAddr, String> {
-    text.parse().map_err(|_| LISTEN.to_owned())
 }

@@ -10,8 +10,8 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use address::TrustedProxies;
 pub use address::{BusServers, HostPort, InvalidServers, admin as admin_address};
-use address::{LISTEN, TrustedProxies};
 use app::AppConfig;
 pub use bus_login::BusLogin;
 use config_core::import::Verdict;
@@ -299,7 +299,7 @@ impl Clients {
             .instance
             .as_ref()
             .map_or((ip, CLIENT_PORT).into(), |instance| instance.listen);
-        let listen = file.clients.listen.unwrap_or(default);
+        let listen = (file.clients.listen).map_or(default, |listen| listen.or_at(default.ip()));
         if listen == server.admin && listen.port() != 0 {
             return Err(format!(
                 "listen and admin are both {listen}; use different addresses",

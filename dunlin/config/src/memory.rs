@@ -1,5 +1,7 @@
 //! The memory limit of this process, and the budget of its node.
 
+use std::path::Path;
+
 use config_core::memory::{self, Limit};
 use gateway::core::memory::Shares;
 use proto_bus::conditions::{self, of_processes::MEMORY_BUDGET_TOO_HIGH};
@@ -10,21 +12,11 @@ use super::file::File;
 
 const MIB: usize = 1_024 * 1_024;
 
-/// Reads the limit from the files of the kernel. `stated` is the setting `memory_limit`.
+/// Reads the limit from the kernel. `stated` is the setting `memory_limit`.
 pub fn read_limit(stated: Option<usize>) -> Option<Limit> {
-    memory::limit(
-        stated.filter(|bytes| *bytes > 0),
-        |path| match std::fs::read(path) {
-            Ok(bytes) => Some(String::from_utf8_lossy(&bytes).into_owned()),
-            // systemd's `ProcSubset=pid` hides this file.
-            Err(_) if path.as_os_str() == memory::MEMINFO => {
-                let machine = rustix::system::sysinfo();
-                let bytes = machine.totalram as usize * machine.mem_unit as usize;
-                Some(format!("MemTotal: {} kB", bytes / 1_024))
-            }
-            Err(_) => None,
-        },
-    )
+    let read = |path: &Path| Some(String::from_utf8_lossy(&std::fs::read(path).ok()?).into_owned());
+    let stated = stated.filter(|bytes| *bytes > 0);
+    memory::limit(stated, proto_bus::system::machine_memory(), read)
 }
 
 /// Settings of servers with channels.

@@ -1,20 +1,10 @@
 //! The limit of open files, and the connections that fit into it.
 
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use rustix::process::{Resource, getrlimit};
 
-/// Raises the limit of open files to the hard limit, and returns it. `None` means
-/// unlimited.
+/// Raises the limit of open files, and returns it. `None` means unlimited.
 pub fn raise_limit() -> Option<u64> {
-    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
-    if current != maximum
-        && let Err(error) = setrlimit(
-            Resource::Nofile,
-            Rlimit {
-                current: maximum,
-                maximum,
-            },
-        )
-    {
+    if let Err(error) = proto_bus::system::raise_file_limit() {
         tracing::warn!(%error, "could not raise the limit of open files");
     }
     getrlimit(Resource::Nofile).current

@@ -120,6 +120,13 @@ pub(super) fn admin<'de, D: Deserializer<'de>>(d: D) -> Result<Option<SocketAddr
     optional_by(d, address::admin)
 }
 
+/// An address to listen on.
+pub(super) fn to_listen_on<'de, D: Deserializer<'de>>(
+    d: D,
+) -> Result<Option<SocketAddr>, D::Error> {
+    optional_by(d, address::to_listen_on)
+}
+
 /// A log format, in any case.
 pub(super) fn log_format<'de, D: Deserializer<'de>>(d: D) -> Result<Option<LogFormat>, D::Error> {
     optional_by(d, |text| LogFormat::from_str(text, true))

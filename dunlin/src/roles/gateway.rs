@@ -67,6 +67,10 @@ pub(crate) async fn start<C: AppsConfig>(
     let (name, bus) = (options.gateway.id.clone(), Arc::clone(&host.relay.bus));
     let (limits, outbox) = (clients.limits(open_files::raise_limit()), clients.outbox());
     log_limits(&limits, &outbox);
+    let unused = dunlin_config::environment::platform_port();
+    if let Some(port) = unused.filter(|port| *port != clients.listen.port()) {
+        tracing::info!("the variable PORT is {port}, and is not used; `--listen '$PORT'` uses it");
+    }
     let follower = Follower::new(clients, options.alias);
     let apps = follower.apps.subscribe();
     let mastodon = mastodon::frontend(host, &limits.shares)?;
@@ -144,12 +148,8 @@ fn log_limits(limits: &Limits, outbox: &OutboxLimits) {
         in_flight_bytes_max = limits.shares.in_flight_bytes,
         "limits of the gateway"
     );
-    let wmem_max = std::fs::read_to_string("/proc/sys/net/core/wmem_max");
-    if let Ok(wmem_max) = wmem_max.unwrap_or_default().trim().parse::<usize>()
-        && wmem_max < send_buffer_bytes
-    {
-        let cause =
-            format!("net.core.wmem_max is {wmem_max}, and the setting is {send_buffer_bytes}");
+    if let Some(limit) = proto_bus::system::send_buffer_cut(send_buffer_bytes) {
+        let cause = format!("{limit}, and the setting is {send_buffer_bytes}");
         conditions::raise(SEND_BUFFER_CUT, "", cause);
     }
 }

@@ -12,8 +12,8 @@ mod client;
 mod follow;
 mod open_files;
 mod random;
+pub mod signals;
 pub mod terminal;
-mod usage;
 #[expect(
     clippy::disallowed_methods,
     reason = "shell: publishes at a rate, measures delays"

@@ -244,9 +244,10 @@ async fn verify(run: &Rc<Run>) -> Result<Report, Failure> {
     let bar = progress("publish", options.duration);
     let mut publishing = publishers::start(run);
     let began = Instant::now();
+    let mut interrupts = crate::signals::handle(tokio::signal::unix::SignalKind::interrupt())?;
     tokio::select! {
         done = watch(run, &bar, options.duration) => done?,
-        _ = tokio::signal::ctrl_c() => {}
+        _ = interrupts.recv() => {}
     }
     run.ended.set(true);
     run.quiet.set(true);

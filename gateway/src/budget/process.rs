@@ -19,8 +19,6 @@ static PROCESS: OnceLock<Process> = OnceLock::new();
 pub struct Process {
     /// Its memory limit, if that is known.
     pub limit: Option<usize>,
-    /// Reads its resident memory.
-    pub resident_bytes: fn() -> u64,
     /// Tells the allocator whether to return freed pages without a delay.
     pub return_pages_at_once: fn(bool),
 }
@@ -43,8 +41,9 @@ impl Budget {
             (process.return_pages_at_once)(true);
             let (mut overhead, mut closed_at) = (self.part(0), Instant::now());
             while closed_at.elapsed() < CALM {
-                if let Some(limit) = process.limit {
-                    let resident = (process.resident_bytes)() as usize;
+                if let Some(limit) = process.limit
+                    && let Some(resident) = proto_bus::system::resident_bytes()
+                {
                     overhead.set(self.pressure().overhead(overhead.bytes, resident, limit));
                 }
                 if tokio::time::timeout(PAUSE, self.0.closing.notified())

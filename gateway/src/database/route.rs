@@ -1,12 +1,10 @@
 //! The way to a server: its address, and TLS on a connection to it.
 
-use std::fs::File;
-use std::io::{self, Write};
-use std::os::fd::AsRawFd;
+use std::io;
 use std::path::PathBuf;
 
 use proto_bus::outgoing::{Authorities, ClientCertificate, Tls, Verification};
-use rustix::fs::{MemfdFlags, memfd_create};
+use proto_bus::system::PrivateFile;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 
@@ -73,8 +71,8 @@ impl Route {
 
     /// Makes the handshake. The files are read each time, so they may be renewed, or appear late.
     pub(super) async fn secure(&self, stream: Box<dyn Stream>) -> io::Result<Box<dyn Stream>> {
-        let (wanted, mut in_memory) = (&self.encryption, Vec::new());
-        let mut path = |file: &String| path_of(file, &mut in_memory);
+        let (wanted, mut files) = (&self.encryption, Vec::new());
+        let mut path = |file: &String| path_of(file, &mut files);
         let authority = wanted.authority.as_ref().map(&mut path).transpose()?;
         let verification = match wanted.check {
             Check::Nothing => Verification::None,
@@ -102,14 +100,13 @@ impl Route {
     }
 }
 
-/// The path in a setting. PEM text becomes a file in memory, which exists while `in_memory` does.
-fn path_of(setting: &str, in_memory: &mut Vec<File>) -> io::Result<PathBuf> {
+/// The path in a setting. PEM text becomes a file, which exists while `files` does.
+fn path_of(setting: &str, files: &mut Vec<PrivateFile>) -> io::Result<PathBuf> {
     if !setting.contains("-----BEGIN") {
         return Ok(setting.into());
     }
-    let mut file = File::from(memfd_create("pem", MemfdFlags::CLOEXEC)?);
-    file.write_all(setting.as_bytes())?;
-    let path = format!("/proc/self/fd/{}", file.as_raw_fd());
-    in_memory.push(file);
-    Ok(path.into())
+    let file = PrivateFile::new(setting.as_bytes())?;
+    let path = file.path().to_owned();
+    files.push(file);
+    Ok(path)
 }

@@ -1,13 +1,14 @@
-//! The socket between sqlx and a server. It is an abstract Unix socket with a random name, so it
-//! needs no writable folder. Such a socket has no permissions: the kernel names the process of
-//! each peer, and any other than this one is closed before a byte is read or sent.
+//! The Unix socket between sqlx and a server. It may have no permissions: the kernel names the
+//! process of each peer, and any other than this one is closed before a byte is read or sent.
 //!
 //! sqlx receives a failure as an error message in the server's protocol.
 
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use proto_bus::system::SocketFolder;
 use tokio::io::{AsyncWriteExt, copy, sink, split};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::task::JoinHandle;
@@ -30,20 +31,26 @@ pub(super) enum Protocol {
 /// Accepts connections until it is dropped.
 #[derive(Debug)]
 pub(super) struct Tunnel {
-    /// The path for sqlx.
-    pub(super) name: String,
+    folder: SocketFolder,
     task: JoinHandle<()>,
 }
 
 impl Tunnel {
-    /// `suffix` is what sqlx appends to the path.
-    pub(super) fn start(route: Route, protocol: Protocol, suffix: &str) -> io::Result<Self> {
-        let name = format!("\0dunlin-{}", uuid::Uuid::new_v4());
-        let listener = UnixListener::bind(format!("{name}{suffix}")).map_err(|error| {
-            io::Error::other(format!("TLS to a database needs a Unix socket within the process, which cannot be opened: {error}"))
-        })?;
+    /// `name` is that of the socket in its folder.
+    pub(super) fn start(route: Route, protocol: Protocol, name: &str) -> io::Result<Self> {
+        let failed = |error| {
+            io::Error::other(format!(
+                "TLS to a database needs a Unix socket within the process, which cannot be opened: {error}"
+            ))
+        };
+        let folder = SocketFolder::new().map_err(failed)?;
+        let listener = UnixListener::bind(folder.path().join(name)).map_err(failed)?;
         let task = tokio::spawn(accept(listener, Arc::new((route, protocol))));
-        Ok(Self { name, task })
+        Ok(Self { folder, task })
+    }
+
+    pub(super) fn folder(&self) -> &Path {
+        self.folder.path()
     }
 }
 

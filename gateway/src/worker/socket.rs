@@ -7,7 +7,9 @@ use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::Duration;
 
+use proto_bus::system;
 use rustix::net::sockopt;
+use socket2::SockRef;
 use tokio::net::TcpStream;
 use tokio::task::AbortHandle;
 
@@ -121,8 +123,8 @@ pub(crate) fn write_timeout(limits: &OutboxLimits) -> Duration {
 /// Sets the options of a client's socket.
 pub(crate) fn tune(stream: impl AsFd, limits: &OutboxLimits) -> io::Result<()> {
     // By default the kernel buffers megabytes before a slow client is noticed.
-    sockopt::set_socket_send_buffer_size(&stream, limits.send_buffer_bytes)?;
-    if sockopt::socket_domain(&stream)? == rustix::net::AddressFamily::UNIX {
+    system::set_send_buffer(&stream, limits.send_buffer_bytes)?;
+    if SockRef::from(&stream).local_addr()?.as_socket().is_none() {
         return Ok(());
     }
     // The buffer of a socket that is not read for a while could grow to megabytes.
@@ -130,9 +132,7 @@ pub(crate) fn tune(stream: impl AsFd, limits: &OutboxLimits) -> io::Result<()> {
     // Frames are written whole, so waiting for more would only delay them.
     sockopt::set_tcp_nodelay(&stream, true)?;
     // Ends connections whose client no longer acknowledges data.
-    let write_timeout = write_timeout(limits).as_millis();
-    sockopt::set_tcp_user_timeout(&stream, u32::try_from(write_timeout).unwrap_or(u32::MAX))?;
-    Ok(())
+    system::set_user_timeout(&stream, write_timeout(limits))
 }
 
 #[cfg(test)]
@@ -151,6 +151,7 @@ mod tests {
         let bytes = sockopt::socket_send_buffer_size(&stream).unwrap();
         let set = limits.send_buffer_bytes;
         assert!((set..=2 * set).contains(&bytes), "{bytes}");
+        #[cfg(all(target_os = "linux", not(dunlin_portable)))]
         assert_eq!(sockopt::tcp_user_timeout(&stream).unwrap(), 30_000);
     }
 }

@@ -3,14 +3,14 @@
 //! The last segment has a *reserve* after its end. When the reserve cannot be renewed, the disk
 //! counts as full, and the reserve takes what was accepted until then. If that was more, a write
 //! fails, and with it wait the expiry of histories and the compaction that would make room. The
-//! *spare* file is deleted then.
+//! *spare* file is deleted then. Where room cannot be allocated, a full disk is noticed when a write fails.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{FallocateFlags, fallocate};
+use proto_bus::system::allocate;
 use rustix::io::Errno;
 
 const SPARE_BYTES: u64 = 16 * 1_024 * 1_024;
@@ -51,15 +51,6 @@ impl SpareFile {
     /// The room that [`Self::release`] makes.
     pub(super) fn bytes(&self) -> u64 {
         fs::metadata(&self.path).map_or(0, |file| allocated_bytes(&file))
-    }
-}
-
-/// Allocates room without changing the length of the file. Where that is not supported, a full disk
-/// is noticed when a write fails.
-pub(super) fn allocate(file: &File, place: u64, bytes: u64) -> io::Result<()> {
-    match fallocate(file, FallocateFlags::KEEP_SIZE, place, bytes) {
-        Ok(()) | Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL) => Ok(()),
-        Err(error) => Err(error.into()),
     }
 }
 

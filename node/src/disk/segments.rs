@@ -319,7 +319,7 @@ impl Segments {
             self.spare.renew()?;
         }
         if last.reserved < last.length + RESERVE_BYTES {
-            room::allocate(&last.file, last.length, 2 * RESERVE_BYTES)?;
+            proto_bus::system::allocate(&last.file, last.length, 2 * RESERVE_BYTES)?;
             last.reserved = last.length + 2 * RESERVE_BYTES;
         }
         Ok(())

@@ -16,7 +16,6 @@ use redb::{
     Database, DatabaseError, Durability, ReadableDatabase, ReadableTable, StorageBackend,
     TableDefinition, WriteTransaction,
 };
-use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -102,10 +101,7 @@ impl Store {
     /// When the file of a data directory was created, which a copy of it does not keep. `None`: the
     /// file system does not record that.
     pub(crate) fn created_at(directory: &Path) -> Option<(i64, u32)> {
-        let (file, wanted) = (directory.join(FILE), StatxFlags::BTIME);
-        let found = statx(CWD, file, AtFlags::empty(), wanted).ok()?;
-        let time = (found.stx_btime.tv_sec, found.stx_btime.tv_nsec);
-        (found.stx_mask & wanted.bits() != 0).then_some(time)
+        proto_bus::system::created_at(&directory.join(FILE))
     }
 
     /// Opens a data directory, or creates it.

@@ -8,7 +8,8 @@
 //!
 //! This crate also has the other IO that gateways and nodes share: certificates ([`pem`]),
 //! [`outgoing`] TLS and HTTP, watched [`files`], the data [`directory`], [`conditions`],
-//! timers ([`ticks`]) and the [`lag`] of runtimes. No core depends on it.
+//! timers ([`ticks`]), the [`lag`] of runtimes, and what differs between operating
+//! [systems](system). No core depends on it.
 #![warn(missing_docs)]
 
 use std::sync::Arc;
@@ -52,6 +53,8 @@ pub mod pem;
 pub mod permissions;
 mod queue;
 mod switching;
+#[expect(clippy::disallowed_methods, reason = "shell: names private files")]
+pub mod system;
 pub mod ticks;
 #[expect(clippy::disallowed_methods, reason = "shell: dates events")]
 pub mod traces;

@@ -15,6 +15,32 @@
 {{- end }}
 
 {{/*
+The deadline of a Job whose command waits for so many seconds. Without one, a Job whose image cannot be pulled
+never fails. Its pod gets ten minutes to start, because it may need a new machine.
+*/}}
+{{- define "dunlin.hook.deadline" -}}
+activeDeadlineSeconds: {{ add . 600 }}
+{{- end }}
+
+{{/*
+Not empty if Helm sees that the StatefulSet of the nodes runs no node, as after an installation with a wrong
+image. From inside the cluster, such pods cannot be told from nodes behind a network policy.
+*/}}
+{{- define "dunlin.hook.noNodeRuns" -}}
+{{- $namespace := include "dunlin.namespace" . }}
+{{- $set := lookup "apps/v1" "StatefulSet" $namespace (printf "%s-node" (include "dunlin.name" .)) }}
+{{- if and $set (not ($set.status).readyReplicas) }}
+{{- $runs := false }}
+{{- range until (max $set.spec.replicas (($set.status).replicas | default 0) | int) }}
+{{- range ((lookup "v1" "Pod" $namespace (printf "%s-%d" $set.metadata.name .)).status).containerStatuses }}
+{{- if and (eq .name "node") (.state).running }}{{ $runs = true }}{{ end }}
+{{- end }}
+{{- end }}
+{{- if not $runs }}true{{ end }}
+{{- end }}
+{{- end }}
+
+{{/*
 The pod of a hook, which runs where gateways run. Takes a map with `root`, `name`, `args`, and optionally
 `container` (its name), `image`, `env`, `envFrom`, `labels`, a `secret` for /config, and a `serviceAccount` whose
 token it gets.

@@ -46,6 +46,7 @@ kind: Job
 metadata: {{- include "dunlin.hook.metadata" (list $ $role "config" $events -1) | nindent 2 }}
 spec:
   backoffLimit: 0
+  {{ include "dunlin.hook.deadline" 0 }}
   template: {{- include "dunlin.hook.pod" (dict "root" $ "name" (printf "%s-config" $role) "container" $role
     "image" $own.image
     "args" (eq $role "nats" | ternary (list "-t" "--config=/config/nats.conf") (list "config" $role "--config" (printf "/config/%s.toml" $role)))

@@ -5,7 +5,9 @@
 {{- $jobs := list }}
 
 {{- if include "dunlin.hook.isOn" (list . "check") }}
-{{- $args := concat (list "nodes" "check") $size (list (printf "--pod-admin=http://%s:9611" (include "dunlin.host" (list . "node" "{}"))) "--wait-s=60") }}
+{{- $wait := 60 }}
+{{- $events := include "dunlin.hook.noNodeRuns" . | empty | ternary "pre-upgrade,pre-rollback" "pre-rollback" }}
+{{- $args := concat (list "nodes" "check") $size (list (printf "--pod-admin=http://%s:9611" (include "dunlin.host" (list . "node" "{}"))) (printf "--wait-s=%d" $wait)) }}
 {{- if ne (toString .Values.node.updateStrategy) "OnDelete" }}
 {{- $args = append $args (printf "--revision=%s" (include "dunlin.node.revision" .)) }}
 {{- end }}
@@ -21,17 +23,19 @@
 {{- $env = append $env (dict "name" "DUNLIN_CHECK_CONNECTIONS_MAX" "value" (int .Values.gateway.connectionsMax | toString)) }}
 {{- end }}
 {{- end }}
-{{- $jobs = append $jobs (dict "name" "check" "events" "pre-upgrade,pre-rollback" "weight" 0 "args" $args "env" $env) }}
+{{- $jobs = append $jobs (dict "name" "check" "events" $events "weight" 0 "wait" $wait "args" $args "env" $env) }}
 {{- end }}
 
 {{- /* Members that fewer nodes leave behind would still count as votes. No cluster can shrink to one node. */}}
 {{- if and (include "dunlin.hook.isOn" (list . "removeNodes")) (gt (int .Values.node.replicas) 1) }}
-{{- $args := concat (list "nodes" "remove") $size (list $admin (printf "--wait-s=%d" (add (include "dunlin.node.grace" .) 120))) }}
-{{- $jobs = append $jobs (dict "name" "remove" "events" "post-upgrade,post-rollback" "weight" 0 "args" $args) }}
+{{- $wait := add (include "dunlin.node.grace" .) 120 }}
+{{- $args := concat (list "nodes" "remove") $size (list $admin (printf "--wait-s=%d" $wait)) }}
+{{- $jobs = append $jobs (dict "name" "remove" "events" "post-upgrade,post-rollback" "weight" 0 "wait" $wait "args" $args) }}
 {{- end }}
 
 {{- if (.Values.hooks).finishUpgrade }}
-{{- $jobs = append $jobs (dict "name" "finish" "events" "post-upgrade" "weight" 1 "args" (list "upgrade" "--finish" "--yes" $admin "--wait-s=900")) }}
+{{- $wait := 900 }}
+{{- $jobs = append $jobs (dict "name" "finish" "events" "post-upgrade" "weight" 1 "wait" $wait "args" (list "upgrade" "--finish" "--yes" $admin (printf "--wait-s=%d" $wait))) }}
 {{- end }}
 
 {{- /* Optional, because the Secret does not exist before the first sync of Argo CD. */}}
@@ -44,5 +48,6 @@ metadata: {{- include "dunlin.hook.metadata" (list $ "node" .name .events .weigh
 spec:
   # The commands try again by themselves.
   backoffLimit: 0
+  {{ include "dunlin.hook.deadline" .wait }}
   template: {{- include "dunlin.hook.pod" (dict "root" $ "name" .name "args" .args "env" (prepend (.env | default list) (dict "name" "DUNLIN_ADMIN_TOKEN" "valueFrom" $token))) | nindent 4 }}
 {{- end }}

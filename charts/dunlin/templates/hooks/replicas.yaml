@@ -26,6 +26,7 @@ kind: Job
 metadata: {{- include "dunlin.hook.metadata" (append $hook 3) | nindent 2 }}
 spec:
   backoffLimit: 2
+  {{ include "dunlin.hook.deadline" 0 }}
   {{- $host := .Values.ipv6 | ternary "[$(KUBERNETES_SERVICE_HOST)]" "$(KUBERNETES_SERVICE_HOST)" }}
   {{- /* Its own name keeps the pod out of the policy for egress, which has no rule for the Kubernetes API. */}}
   template: {{- include "dunlin.hook.pod" (dict "root" . "name" "replicas" "serviceAccount" $name

@@ -2,6 +2,8 @@
 {{- $nats := .Values.nats }}
 {{- $name := printf "%s-nats" (include "dunlin.name" .) }}
 {{- $replicas := include "dunlin.nats.replicas" . | int }}
+{{- /* NATS speaks first. Unless a port is declared, the sidecar of a service mesh waits for the client instead. */}}
+{{- $opaque := dict "config.linkerd.io/opaque-ports" "4222,6222" }}
 {{- if not $nats.existingSecret }}
 {{- $old := (lookup "v1" "Secret" (include "dunlin.namespace" .) $name).data | default dict }}
 apiVersion: v1
@@ -22,14 +24,14 @@ data:
 ---
 apiVersion: v1
 kind: Service
-metadata: {{- include "dunlin.metadata" (list . "nats") | nindent 2 }}
+metadata: {{- include "dunlin.metadata" (list . "nats" (dict "annotations" $opaque)) | nindent 2 }}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
   selector: {{- include "dunlin.selector" (list . "nats") | nindent 4 }}
   ports:
-    - { name: client, port: 4222, targetPort: client }
-    - { name: cluster, port: 6222, targetPort: cluster }
+    - { name: client, port: 4222, targetPort: client, appProtocol: tcp }
+    - { name: cluster, port: 6222, targetPort: cluster, appProtocol: tcp }
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -52,7 +54,7 @@ spec:
     matchLabels: {{- include "dunlin.selector" (list . "nats") | nindent 6 }}
   template:
     metadata:
-      {{- include "dunlin.pod.metadata" (list . "nats" (dict "checksum/config" (include "dunlin.nats.config" . | sha256sum))) | nindent 6 }}
+      {{- include "dunlin.pod.metadata" (list . "nats" (merge (dict "checksum/config" (include "dunlin.nats.config" . | sha256sum)) ($nats.podAnnotations | default dict) $opaque)) | nindent 6 }}
     spec:
       {{- include "dunlin.pod" (list . "nats") | nindent 6 }}
       terminationGracePeriodSeconds: 10

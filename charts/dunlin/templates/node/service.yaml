@@ -8,6 +8,8 @@ spec:
   selector: {{- include "dunlin.selector" (list . "node") | nindent 4 }}
   ports:
     - { name: quic, port: 7601, targetPort: quic, protocol: UDP }
+    # Hooks and the dashboard ask single pods.
+    - { name: admin, port: 9611, targetPort: admin, appProtocol: http }
 ---
 # For hooks and KEDA, which need a node that is ready.
 apiVersion: v1

@@ -216,6 +216,7 @@ pub struct Process {
     pub admin: String,
     /// 100 is one core.
     pub cpu_percent: u32,
+    /// 0 if it is unknown.
     pub memory_mb: u32,
     /// Only until the upgrade is finished.
     #[serde(skip_serializing_if = "Option::is_none")]

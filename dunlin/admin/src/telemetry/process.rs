@@ -1,18 +1,18 @@
-//! The standard metrics of a process. The library takes the start time from `/proc/stat`, which
-//! systemd's `ProcSubset=pid` hides, so that one comes from the clock. The others need only the
-//! directory of the process.
+//! The standard metrics of a process. What the system does not tell is left out.
+//!
+//! The library has them only for Linux. It takes the start time from `/proc/stat`, which systemd's
+//! `ProcSubset=pid` hides, so that one comes from the clock.
 
 use prometheus::IntGauge;
 use prometheus::core::{Collector, Desc};
-use prometheus::process_collector::ProcessCollector;
 use prometheus::proto::MetricFamily;
 use proto::time::UnixTime;
 
 const START_TIME: &str = "process_start_time_seconds";
 
 pub(super) struct Metrics {
-    standard: ProcessCollector,
     start_time: IntGauge,
+    standard: Box<dyn Fn() -> Vec<MetricFamily> + Send + Sync>,
 }
 
 impl Metrics {
@@ -22,27 +22,42 @@ impl Metrics {
         let start_time = IntGauge::new(START_TIME, help)?;
         start_time.set(UnixTime::now().secs() as i64);
         Ok(Self {
-            standard: ProcessCollector::for_self(),
             start_time,
+            standard: Box::new(standard()),
         })
     }
 }
 
 impl Collector for Metrics {
     fn desc(&self) -> Vec<&Desc> {
-        self.standard.desc()
+        self.start_time.desc()
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
-        let mut families = self.standard.collect();
+        let mut families = (self.standard)();
         families.retain(|family| family.name() != START_TIME);
         families.extend(self.start_time.collect());
         families
     }
 }
 
-/// The resident memory of this process; 0 if it is unknown.
-pub fn resident_bytes() -> u64 {
-    let memory = procfs::process::Process::myself().and_then(|process| process.statm());
-    memory.map_or(0, |memory| memory.resident * procfs::page_size())
+#[cfg(all(target_os = "linux", not(dunlin_portable)))]
+fn standard() -> impl Fn() -> Vec<MetricFamily> {
+    let collector = prometheus::process_collector::ProcessCollector::for_self();
+    move || collector.collect()
+}
+
+#[cfg(any(not(target_os = "linux"), dunlin_portable))]
+fn standard() -> impl Fn() -> Vec<MetricFamily> {
+    let read = || {
+        let usage = proto_bus::system::usage(std::process::id()).ok()?;
+        let help = "Total user and system CPU time spent in seconds.";
+        let cpu = prometheus::Counter::new("process_cpu_seconds_total", help).ok()?;
+        cpu.inc_by(usage.cpu_s);
+        let help = "Resident memory size in bytes.";
+        let resident = IntGauge::new("process_resident_memory_bytes", help).ok()?;
+        resident.set(usage.rss_bytes as i64);
+        Some([cpu.collect(), resident.collect()].concat())
+    };
+    move || read().unwrap_or_default()
 }

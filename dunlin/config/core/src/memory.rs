@@ -17,7 +17,9 @@ const BASE_BYTES: usize = 32 * MIB;
 /// The largest default budget of a single server that has no cgroup limit.
 const SHARED_MACHINE_BUDGET_MAX: usize = 1_024 * MIB;
 /// The file that states the memory of the machine.
-pub const MEMINFO: &str = "/proc/meminfo";
+const MEMINFO: &str = "/proc/meminfo";
+/// The source of that figure without the file.
+const MACHINE: &str = "the machine";
 /// The source of a limit that the configuration states.
 const SETTING: &str = "memory_limit";
 /// Above `memory.high`, which systemd calls `MemoryHigh=`, the kernel throttles a process.
@@ -50,17 +52,24 @@ impl Limit {
     }
 }
 
-/// Finds the limit. `stated` is the setting, and `read` returns the text of a file. `None`: nothing
-/// states a limit.
-pub fn limit(stated: Option<usize>, read: impl Fn(&Path) -> Option<String>) -> Option<Limit> {
+/// Finds the limit. `stated` is the setting, `machine` what a system call says of the machine, and `read`
+/// returns the text of a file. `None`: nothing states a limit.
+pub fn limit(
+    stated: Option<usize>,
+    machine: Option<usize>,
+    read: impl Fn(&Path) -> Option<String>,
+) -> Option<Limit> {
     let stated = stated.map(|bytes| Limit {
         bytes,
         source: SETTING.into(),
     });
     let text = |path: &str| read(Path::new(path)).unwrap_or_default();
-    let machine = mem_total(&text(MEMINFO)).map(|bytes| Limit {
+    // Containers can have their own file. macOS has none, and systemd's `ProcSubset=pid` hides it.
+    let in_file = mem_total(&text(MEMINFO)).map(|bytes| (bytes, MEMINFO));
+    let machine = in_file.or(machine.map(|bytes| (bytes, MACHINE)));
+    let machine = machine.map(|(bytes, source)| Limit {
         bytes,
-        source: MEMINFO.into(),
+        source: source.into(),
     });
     let files = limit_files(&text("/proc/self/cgroup"), &text("/proc/self/mountinfo"));
     let of_cgroups = files.into_iter().filter_map(|source| {
@@ -145,7 +154,8 @@ pub fn node_budget(limit: &Limit) -> (usize, &'static str) {
 /// cgroup limit, such a server usually shares its machine with an application and a database.
 pub fn combined_budget(limit: &Limit) -> (usize, &'static str) {
     let third = (limit.bytes / 3).max(BUDGET_MIN);
-    if limit.source == Path::new(MEMINFO) && third > SHARED_MACHINE_BUDGET_MAX {
+    let is_of_machine = [MEMINFO, MACHINE].map(Path::new).contains(&&*limit.source);
+    if is_of_machine && third > SHARED_MACHINE_BUDGET_MAX {
         (
             SHARED_MACHINE_BUDGET_MAX,
             "the default without a cgroup limit",
@@ -193,7 +203,7 @@ mod tests {
             let file = all.find(|(name, _)| Path::new(name) == path);
             file.map(|(_, text)| (*text).to_owned())
         };
-        let Limit { bytes, source } = limit(None, read).unwrap();
+        let Limit { bytes, source } = limit(None, Some(1), read).unwrap();
         (bytes / MIB, source.display().to_string())
     }
 
@@ -209,7 +219,11 @@ mod tests {
         let machine = (8_192, "/proc/meminfo".into());
         assert_eq!(found("0::/large\n", V2, &files), machine);
         assert_eq!(found("", "", &[]), machine);
-        assert_eq!(limit(None, |_| None), None);
+        assert_eq!(limit(None, None, |_| None), None);
+        assert_eq!(
+            limit(None, Some(1), |_| None).unwrap().source,
+            Path::new(MACHINE)
+        );
     }
 
     #[test]
@@ -236,7 +250,7 @@ mod tests {
     #[test]
     fn a_stated_limit_counts_unless_a_lower_one_is_found() {
         let read = |path: &Path| (path == Path::new(MEMINFO)).then(|| "MemTotal: 4 GB".to_owned());
-        let source = |mib| limit(Some(mib * MIB), read).unwrap().source;
+        let source = |mib| limit(Some(mib * MIB), None, read).unwrap().source;
         assert_eq!(
             [512, 5_000].map(source),
             [SETTING, MEMINFO].map(PathBuf::from)
@@ -296,6 +310,7 @@ mod tests {
         assert_eq!(budgets(24, "memory.max"), [16, 16]);
         assert_eq!(budgets(6_000, "memory.max"), [3_000, 2_000]);
         assert_eq!(budgets(6_000, MEMINFO), [3_000, 1_024]);
+        assert_eq!(budgets(6_000, MACHINE), [3_000, 1_024]);
         assert_eq!(budgets(600, MEMINFO), [300, 200]);
     }
 

@@ -191,7 +191,7 @@ fn watch(
         if sampled.elapsed() >= Duration::from_millis(100) {
             sampled = Instant::now();
             let rss = |usage: Usage| usage.rss_bytes;
-            let rss = Usage::of_all(&setup.pids())?.map_or(0, rss);
+            let rss = setup.usage()?.map_or(0, rss);
             watched.rss_bytes_max.fetch_max(rss, Ordering::Relaxed);
         }
         std::thread::sleep(ASK_EVERY);

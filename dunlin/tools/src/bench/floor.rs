@@ -12,7 +12,7 @@ use anyhow::{Context, bail};
 use clap::Args;
 use dunlin_config::exit::{Exit, Failure};
 
-use super::process::{Helper, Usage};
+use super::process::Helper;
 use crate::open_files::check_file_limit;
 
 /// Number of connections that are opened at a time.
@@ -77,7 +77,7 @@ pub(super) fn measure(rounds: Rounds, mut progress: impl FnMut(u64)) -> anyhow::
     }
     let frame = vec![b'x'; rounds.size];
     let pid = std::process::id();
-    let before = Usage::of(pid)?;
+    let before = proto_bus::system::usage(pid)?;
     let began = Instant::now();
     let mut sends = 0;
     for round in 0..rounds.rounds {
@@ -94,7 +94,7 @@ pub(super) fn measure(rounds: Rounds, mut progress: impl FnMut(u64)) -> anyhow::
         }
         progress(round + 1);
     }
-    let after = Usage::of(pid)?;
+    let after = proto_bus::system::usage(pid)?;
     Ok(Floor {
         sends,
         rounds: rounds.rounds,

@@ -1,11 +1,18 @@
 //! CPU time and memory of processes, and helper processes.
 
 use std::io::{BufRead, BufReader, Write};
+use std::net::Ipv4Addr;
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 
 use anyhow::{Context, anyhow};
+pub(super) use proto_bus::system::{Usage, open_files};
+use proto_bus::system::{command_line, peers_of, usage};
 
-pub(super) use crate::usage::Usage;
+/// The sum of several processes, or `None` without any.
+pub(super) fn usage_of_all(pids: &[u32]) -> anyhow::Result<Option<Usage>> {
+    let usages = pids.iter().map(|pid| usage(*pid));
+    Ok(usages.reduce(|sum, next| Ok(sum? + next?)).transpose()?)
+}
 
 /// The usage of some processes and of this one, at one moment.
 pub(super) struct Processes(Vec<(u32, Usage)>);
@@ -23,7 +30,7 @@ impl Processes {
     pub(super) fn of(pids: &[u32]) -> anyhow::Result<Self> {
         let own = std::process::id();
         let usages = pids.iter().copied().chain([own]);
-        let usages = usages.map(|pid| Ok((pid, Usage::of(pid)?)));
+        let usages = usages.map(|pid| Ok((pid, usage(pid)?)));
         usages.collect::<anyhow::Result<_>>().map(Self)
     }
 
@@ -32,7 +39,7 @@ impl Processes {
             Ok(Cpu {
                 pid: *pid,
                 process: process_name(*pid)?,
-                seconds: Usage::of(*pid)?.cpu_since(before),
+                seconds: usage(*pid)?.cpu_since(before),
             })
         });
         cpu.collect()
@@ -40,10 +47,9 @@ impl Processes {
 }
 
 fn process_name(pid: u32) -> anyhow::Result<String> {
-    let path = format!("/proc/{pid}/cmdline");
-    let line = std::fs::read(&path).with_context(|| format!("could not read {path}"))?;
-    let line = String::from_utf8_lossy(&line);
-    let mut words = line.split('\0');
+    let line =
+        command_line(pid).with_context(|| format!("could not read the name of process {pid}"))?;
+    let mut words = line.iter().map(String::as_str);
     let program = words.next().unwrap_or_default();
     let program = program.rsplit('/').next().unwrap_or_default();
     // Only the command, because later arguments can be secrets.
@@ -127,35 +133,12 @@ impl Drop for Helper {
     }
 }
 
-/// The number of open files of a process, or `None` if this user may not count them.
-pub(super) fn open_files(pid: u32) -> Option<usize> {
-    let process = procfs::process::Process::new(pid as i32).ok()?;
-    process.fd_count().ok()
-}
-
 /// The number of established connections to a local port from the network
 /// `127.0.NETWORK.0/24`.
 pub(super) fn established_from(network: u8, port: u16) -> anyhow::Result<usize> {
-    const PATH: &str = "/proc/net/tcp";
-    const ESTABLISHED: &str = "01";
-    let table = std::fs::read_to_string(PATH).with_context(|| format!("could not read {PATH}"))?;
-    let is_counted = |line: &str| {
-        let mut fields = line.split_whitespace().skip(1);
-        let (local, remote, state) = (fields.next()?, fields.next()?, fields.next()?);
-        let (_, local_port) = local.split_once(':')?;
-        // The kernel prints the address in the byte order of the machine.
-        let remote = u32::from_str_radix(remote.split_once(':')?.0, 16).ok()?;
-        let remote = remote.to_ne_bytes();
-        let counts = state == ESTABLISHED
-            && u16::from_str_radix(local_port, 16).ok()? == port
-            && remote[..3] == [127, 0, network];
-        Some(counts)
-    };
-    Ok(table
-        .lines()
-        .filter_map(is_counted)
-        .filter(|counts| *counts)
-        .count())
+    let peers = peers_of(port).context("could not list the connections of stalled subscribers")?;
+    let is_counted = |peer: &Ipv4Addr| peer.octets()[..3] == [127, 0, network];
+    Ok(peers.into_iter().filter(is_counted).count())
 }
 
 /// Nanoseconds of the monotonic clock, which all processes of a machine share.

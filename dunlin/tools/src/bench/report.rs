@@ -168,7 +168,7 @@ impl Report {
         let each = |seconds: f64| (deliveries > 0).then(|| seconds * 1e6 / deliveries as f64);
         let both = from.zip(to);
         let cpu = both.and_then(|(from, to)| each(to.cpu_since(&from)));
-        let user = both.and_then(|(from, to)| each(to.user_s - from.user_s));
+        let user = both.and_then(|(from, to)| each(to.user_s? - from.user_s?));
         let label = "server CPU per delivery";
         self.figure("server_cpu_us_per_delivery", label, cpu, "us");
         let label = "  in user space";

@@ -9,7 +9,7 @@ use super::dialect::Dialect;
 use super::handshake::Script;
 use super::own_server::{Features, OwnServer};
 use super::payload::Payload;
-use super::process::{Usage, open_files};
+use super::process::{Usage, open_files, usage_of_all};
 use crate::cli::AppOption;
 use crate::client::Server;
 
@@ -129,17 +129,13 @@ impl ServerOptions {
 impl Setup {
     /// CPU time and memory of the server, or `None` if its process ids are unknown.
     pub(super) fn usage(&self) -> anyhow::Result<Option<Usage>> {
-        Usage::of_all(&self.pids)
+        usage_of_all(&self.pids)
     }
 
     /// The open files of the server, or `None` if they cannot be counted.
     pub(super) fn open_files(&self) -> Option<usize> {
         let counts = self.pids.iter().map(|pid| open_files(*pid));
         counts.reduce(|sum, count| Some(sum? + count?))?
-    }
-
-    pub(super) fn pids(&self) -> Vec<u32> {
-        self.pids.clone()
     }
 }
 

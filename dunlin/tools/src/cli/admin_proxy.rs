@@ -13,7 +13,7 @@ use dunlin_config::exit::{Exit, Failure};
 use futures_util::future::join_all;
 use tokio::io::{AsyncWriteExt, copy, copy_bidirectional, sink};
 use tokio::net::{TcpListener, TcpStream, lookup_host};
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::signal::unix::SignalKind;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -61,8 +61,7 @@ pub fn run(options: &Options) -> Result<(), Failure> {
     super::runtime()?.block_on(async {
         let failed =
             |error| Exit::Io.because(format!("could not listen on {}: {error}", options.listen));
-        let mut terminate =
-            signal(SignalKind::terminate()).map_err(|error| Exit::Software.with(error))?;
+        let mut terminate = crate::signals::handle(SignalKind::terminate())?;
         let (addresses, nodes) = (watch::Sender::default(), watch::Sender::default());
         let serve = async {
             // An open port counts as ready.

@@ -151,7 +151,6 @@ fn append(file: &PathBuf, line: &str) -> anyhow::Result<()> {
     let context = || format!("could not append to {}", file.display());
     let mut open = OpenOptions::new();
     open.create(true).append(true);
-    #[cfg(unix)]
     std::os::unix::fs::OpenOptionsExt::mode(&mut open, 0o600);
     let explain = |error| proto_bus::permissions::explain(file, error);
     let mut open = open.open(file).map_err(explain).with_context(context)?;

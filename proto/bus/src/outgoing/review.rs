@@ -40,8 +40,8 @@ pub(super) fn add_certificate(certificate: &ClientCertificate) {
 }
 
 fn add(path: &Path, insert: impl FnOnce(&mut Files, PathBuf)) {
-    // PEM text in a URL is a file in memory, which exists only for one handshake.
-    if !path.starts_with("/proc/self/fd") {
+    // PEM text in a URL is a file that exists only for one handshake.
+    if !crate::system::PrivateFile::has_path(path) {
         insert(
             &mut FILES.lock().unwrap_or_else(PoisonError::into_inner),
             path.into(),

@@ -16,7 +16,7 @@ const STATE = ["State", (row) => (row.note || aged(row) ? condition(row) : "runs
 /** @type {Column<ProcessRow>[]} */
 const PROCESS = [
   numbers("~CPU", (row) => row.process?.cpu_percent, percent),
-  numbers("~Memory", (row) => row.process?.memory_mb, megabytes),
+  numbers("~Memory", (row) => row.process?.memory_mb || undefined, megabytes),
 ];
 /** Its connections, as a share of its limit. @param {GatewayRow} row */
 const fill = (row) => (row.clients_max ? row.clients / row.clients_max : undefined);

@@ -3,7 +3,7 @@
 //! It uses only routes that all versions have, because a new version checks the old cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, ErrorKind};
+use std::io;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -98,9 +98,9 @@ struct Limit {
 enum PodAnswer {
     /// With the members and the gateways that it knows.
     Runs(Pod, Vec<Node>, Vec<Gateway>),
-    /// Its name does not exist, or nothing listens there.
+    /// Its name does not exist.
     Absent,
-    /// It may run, behind a firewall for example.
+    /// It may run. Network policies can drop or refuse connections, also only those of a new pod.
     Silent(anyhow::Error),
 }
 
@@ -183,7 +183,7 @@ impl Check {
         }
         if let Some(error) = silent.filter(|_| members.is_empty()) {
             return Err(Exit::Unavailable.because(format!(
-                "could not find out whether the cluster runs: {error:#}. Check DNS and network policies. If all nodes are down, skip this check"
+                "could not find out whether the cluster runs: {error:#}. Check DNS and network policies. If you know that all nodes are down, skip this check: in the chart, set hooks.check=false"
             )));
         }
         // A node that has just started, or has lost the bus, knows too few gateways.
@@ -307,8 +307,8 @@ fn list<L: DeserializeOwned, T>(
     })
 }
 
-/// Whether an error shows that no process runs at an address. The standard library has only the
-/// text of the C library for a failed lookup: these are those of glibc and musl for unknown names.
+/// Whether an error shows that a name does not exist. The standard library has only the text of the
+/// C library for a failed lookup: these are those of glibc, musl and macOS.
 fn is_absent(error: &anyhow::Error) -> bool {
     const UNKNOWN: [&str; 4] = [
         "not known",
@@ -321,8 +321,7 @@ fn is_absent(error: &anyhow::Error) -> bool {
         .filter_map(|cause| cause.downcast_ref::<io::Error>());
     causes.any(|cause| {
         let text = cause.to_string();
-        cause.kind() == ErrorKind::ConnectionRefused
-            || UNKNOWN.iter().any(|words| text.contains(words))
+        UNKNOWN.iter().any(|words| text.contains(words))
     })
 }
 
