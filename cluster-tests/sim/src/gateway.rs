@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::sync::Arc;
 
-use admin_core::messages::Report;
+use admin_core::wire::messages::Report;
 use bytes::Bytes;
 use gateway_core::discovery::{self, Discovery};
 use gateway_core::edge::{Edge, Effect, Input};

@@ -334,3 +334,33 @@ fn one_module_of_a_crate_has_what_differs_between_systems() {
     ];
     assert_eq!(modules, expected.map(|path| repository().join(path)));
 }
+
+#[test]
+fn each_layer_of_the_admin_core_uses_only_earlier_ones() {
+    let layers = [
+        "text", "wire", "stats", "events", "status", "console", "actions",
+    ];
+    for (place, layer) in layers.iter().enumerate() {
+        let folder = format!("dunlin/admin/core/src/{layer}");
+        let mut paths = files(&folder, ".rs");
+        paths.retain(|path| {
+            !path.to_string_lossy()[repository().as_os_str().len()..].contains("/tests")
+        });
+        paths.push(repository().join(folder + ".rs"));
+        for path in paths {
+            let text = read(&path);
+            let product = text.split("mod tests {").next().unwrap_or_default();
+            for line in product
+                .lines()
+                .filter(|line| !line.trim_start().starts_with("//"))
+            {
+                let uses = |later: &&str| line.contains(&format!("crate::{later}"));
+                assert!(
+                    !layers[place + 1..].iter().any(uses),
+                    "{}: {line}",
+                    path.display()
+                );
+            }
+        }
+    }
+}

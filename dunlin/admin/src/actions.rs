@@ -10,11 +10,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use admin_core::console::{Evidence, Inquiry};
-use admin_core::errand::Errand;
-use admin_core::journal::{Entry, EventDetails};
-use admin_core::messages::Order;
-use admin_core::plans::{Action, Plan, Preview};
+use admin_core::actions::plans::{Action, Preview};
+use admin_core::console::Evidence;
+use admin_core::wire::api::plan::Plan;
+use admin_core::wire::entry::{Entry, EventDetails};
+use admin_core::wire::errand::Errand;
+use admin_core::wire::errand::Inquiry;
+use admin_core::wire::messages::Order;
 use apps_core::edit::{Refusal, Settings};
 use axum::extract::{FromRequest, Request};
 use axum::http::StatusCode;

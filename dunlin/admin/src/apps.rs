@@ -1,8 +1,8 @@
 //! `/admin/apps`: lists apps, and changes those that the cluster stores.
 
-use admin_core::api::usage::{AppRange, Usage};
-use admin_core::app_plan;
-use admin_core::plans::Plan;
+use admin_core::actions::app_plan;
+use admin_core::wire::api::plan::Plan;
+use admin_core::wire::api::usage::{AppRange, Usage};
 use apps_core::edit::{Edit, Refusal, Settings};
 use axum::Router;
 use axum::extract::{Path, State};

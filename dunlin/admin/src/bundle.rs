@@ -1,11 +1,11 @@
 //! `/admin/support-bundle`: asks all processes to describe themselves, and packs the
-//! [files](admin_core::bundle) as a `.tar.gz`.
+//! [files](admin_core::console::bundle) as a `.tar.gz`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use admin_core::bundle::{self, Description, FOLDER};
-use admin_core::errand::Errand;
+use admin_core::console::bundle::{self, Description, FOLDER};
+use admin_core::wire::errand::Errand;
 use apps_core::edit::Refusal;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};

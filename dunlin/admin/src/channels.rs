@@ -3,9 +3,9 @@
 
 pub(super) mod owners;
 
-use admin_core::api::channels::{ChannelList, HistorySearch, TestEvent};
-use admin_core::console::Inquiry;
-use admin_core::errand::{Errand, not_understood};
+use admin_core::wire::api::channels::{ChannelList, HistorySearch, TestEvent};
+use admin_core::wire::errand::Inquiry;
+use admin_core::wire::errand::{Errand, not_understood};
 use axum::extract::{RawQuery, State};
 use axum::response::{IntoResponse, Json, Response};
 use axum::routing::{get, post};

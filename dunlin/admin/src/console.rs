@@ -5,12 +5,14 @@ pub(super) mod evidence;
 
 use std::collections::BTreeSet;
 
-use admin_core::api::console::{Clients, Errors, Explanation, Trace, Unanswered};
-use admin_core::api::subscribers::{ChannelPart, Subscribers};
-use admin_core::console::search::{Located, Wanted};
+use admin_core::console::search::Located;
+use admin_core::console::subscribers::{ChannelPart, Subscribers};
 use admin_core::console::verdict::Case;
-use admin_core::console::{Cursor, Inquiry, Survey, prefixed_names};
-use admin_core::errand::{Errand, MissingPeer, Peer, PeerRole, not_understood};
+use admin_core::console::{Cursor, Survey, prefixed_names};
+use admin_core::wire::api::console::{Clients, Errors, Explanation, Trace, Unanswered};
+use admin_core::wire::errand::Inquiry;
+use admin_core::wire::errand::Wanted;
+use admin_core::wire::errand::{Errand, MissingPeer, Peer, PeerRole, not_understood};
 use apps_core::edit::Refusal;
 use axum::extract::{RawQuery, State};
 use axum::http::StatusCode;

@@ -1,13 +1,13 @@
-//! The leader asks all gateways for [digests of their settings](admin_core::differences), and raises a
+//! The leader asks all gateways for [digests of their settings](admin_core::console::differences), and raises a
 //! condition while they differ, or while none has the app that a namespace names.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use admin_core::differences::{Digests, causes, without_app};
-use admin_core::errand::{Errand, Reply};
-use admin_core::seen::leads;
+use admin_core::console::differences::{Digests, causes, without_app};
+use admin_core::status::seen::leads;
+use admin_core::wire::errand::{Errand, Reply};
 use proto::format::Format;
 use proto::id::NodeId;
 use proto::inspection::Question;

@@ -1,15 +1,15 @@
-//! Sends and performs [errands](admin_core::errand). A process with a gateway performs its own, and
+//! Sends and performs [errands](admin_core::wire::errand). A process with a gateway performs its own, and
 //! a node asks over the bus.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use admin_core::errand::{
+use admin_core::stats::outcomes::Outcomes;
+use admin_core::wire::errand::{
     Errand, Fragment, MissingPeer, Peer, PeerRole, Replies, Reply, Request, not_understood,
 };
-use admin_core::messages::Order;
-use admin_core::outcomes::Outcomes;
+use admin_core::wire::messages::Order;
 use apps_core::edit::Refusal;
 use proto::app::{App, Apps};
 use proto::console::Subject;

@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use admin_core::api::console::{Disconnected, Unanswered};
-use admin_core::errand::Errand;
-use admin_core::messages::{Order, Report, Task};
-use admin_core::plans::{self, Action};
+use admin_core::actions::plans::{self, Action};
+use admin_core::wire::api::console::{Disconnected, Unanswered};
+use admin_core::wire::errand::Errand;
+use admin_core::wire::messages::{Order, Report, Task};
 use axum::Router;
 use axum::extract::Path;
 use axum::http::StatusCode;

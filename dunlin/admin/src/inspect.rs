@@ -4,10 +4,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use admin_core::api::inspect::{
-    BusiestChannels, Channel, Events, Gateways, Nodes, Order, Selection, ShardDetails, Shards,
+use admin_core::status::busiest::{Order, Selection};
+use admin_core::wire::api::inspect::ShardFanout;
+use admin_core::wire::api::inspect::{
+    BusiestChannels, Channel, Events, Gateways, Nodes, ShardDetails, Shards,
 };
-use admin_core::overview::ShardFanout;
 use axum::Router;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;

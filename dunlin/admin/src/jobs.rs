@@ -1,7 +1,7 @@
 //! `/admin/jobs`: the webhook deliveries of all nodes.
 
-use admin_core::api::jobs::JobList;
-use admin_core::plans::Plan;
+use admin_core::wire::api::jobs::JobList;
+use admin_core::wire::api::plan::Plan;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Json, Response};

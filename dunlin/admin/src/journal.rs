@@ -1,4 +1,4 @@
-//! Keeps the [journal](admin_core::journal) of a node: records the events of the cluster,
+//! Keeps the [journal](admin_core::events::journal) of a node: records the events of the cluster,
 //! stores them in the data directory, and gets those of the node's absence from another node.
 
 use std::io::{ErrorKind, Write};
@@ -6,10 +6,11 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-pub use admin_core::journal::Absence;
-use admin_core::journal::{Entry, Journal, Observation, Recorder};
-use admin_core::messages::Order;
-use admin_core::seen::leads;
+pub use admin_core::events::journal::Absence;
+use admin_core::events::journal::{Journal, Observation, Recorder};
+use admin_core::status::seen::leads;
+use admin_core::wire::entry::Entry;
+use admin_core::wire::messages::Order;
 use node::Membership;
 use proto::id::NodeId;
 use proto::id::NodeRef;

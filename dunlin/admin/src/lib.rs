@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use access::guard;
 use actions::Change;
-use admin_core::api::NO_MEMBER;
-use admin_core::escape::one_line;
-use admin_core::journal::Journal;
-use admin_core::plans::Action;
-use admin_core::roster::Roster;
+use admin_core::actions::plans::Action;
+use admin_core::events::journal::Journal;
+use admin_core::events::roster::Roster;
+use admin_core::text::escape::one_line;
+use admin_core::wire::api::NO_MEMBER;
 use axum::Router;
 use axum::extract::{Path, RawQuery, Request, State};
 use axum::http::StatusCode;

@@ -6,11 +6,11 @@
 
 use std::convert::Infallible;
 
-use admin_core::api::contents::{Members, RecentPublication};
-use admin_core::api::inspect::Channel;
-use admin_core::channel::ChannelFindings;
-use admin_core::findings::Findings;
-use admin_core::overview::Overview;
+use admin_core::status::channel::ChannelFindings;
+use admin_core::status::findings::Findings;
+use admin_core::status::overview::Overview;
+use admin_core::wire::api::contents::{Members, RecentPublication};
+use admin_core::wire::api::inspect::Channel;
 use axum::body::Body;
 use axum::extract::{Query, State};
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};

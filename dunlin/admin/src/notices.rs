@@ -1,13 +1,13 @@
-//! Sends the [notices](admin_core::notices) of this process. At a node, it also turns those of all
+//! Sends the [notices](admin_core::events::notices) of this process. At a node, it also turns those of all
 //! processes into events.
 
 use std::sync::PoisonError;
 use std::time::Duration;
 
-use admin_core::journal::Entry;
-use admin_core::messages::{GatewayNotice, Notice, Outage};
-use admin_core::notices::LastNotice;
-use admin_core::outages::Outages;
+use admin_core::events::notices::LastNotice;
+use admin_core::events::outages::Outages;
+use admin_core::wire::entry::Entry;
+use admin_core::wire::messages::{GatewayNotice, Notice, Outage};
 use proto::condition::{Condition, Depth, Impact};
 use proto::subject::Address;
 use proto::time::{Timestamp, UnixTime};

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::str::FromStr;
 
-use admin_core::api::channels::LIMIT_MAX;
+use admin_core::wire::api::channels::LIMIT_MAX;
 use apps_core::edit::{Refusal, Settings};
 use proto::channel::{Alphabet, ChannelKey, ChannelName};
 

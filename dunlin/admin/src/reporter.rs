@@ -5,16 +5,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use admin_core::deliveries::DeliveryMeter;
-use admin_core::journal::{Entry, Journal};
-use admin_core::messages::{
-    APPS_MAX, BUSY_MAX, ClientProblems, Clients, GatewayNotice, MemoryVitals, Order, Process,
-    Report, Task, WatchMessage,
-};
-use admin_core::meter::{
+use admin_core::events::journal::Journal;
+use admin_core::stats::deliveries::DeliveryMeter;
+use admin_core::stats::meter::{
     Demand, Durations, GatewayMeter, GatewayTotals, NodeMeter, NodeTotals, Window,
 };
-use admin_core::seen::leads;
+use admin_core::status::seen::leads;
+use admin_core::wire::entry::Entry;
+use admin_core::wire::messages::{Clients, GatewayNotice, Order, Report, Task, WatchMessage};
+use admin_core::wire::vitals::{APPS_MAX, BUSY_MAX, ClientProblems, MemoryVitals, Process};
 use apps_core::FromGateway;
 use dunlin_apps::Mail;
 use dunlin_apps::announcer::Announcer;

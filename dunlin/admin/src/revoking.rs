@@ -1,8 +1,8 @@
 //! `/admin/users/revoke`: revokes the tokens of a user, or blocks it. Only gateways can send commands
 //! to owners, so the request becomes an errand for one of them.
 
-use admin_core::errand::{Errand, Reply};
-use admin_core::revoking::{Restrictions, UserChange};
+use admin_core::wire::api::revoking::{Restrictions, UserChange};
+use admin_core::wire::errand::{Errand, Reply};
 use apps_core::edit::{Refusal, Settings};
 use axum::Router;
 use axum::response::{IntoResponse, Json, Response};

@@ -1,8 +1,8 @@
 //! The places of single shards: `/admin/shards` lists them, and the routes below it change
 //! them.
 
-use admin_core::api::shards::{Move, Moves, Shard, Shards};
-use admin_core::plans::Action;
+use admin_core::actions::plans::Action;
+use admin_core::wire::api::shards::{Move, Moves, Shard, Shards};
 use axum::Router;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;

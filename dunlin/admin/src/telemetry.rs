@@ -12,7 +12,7 @@ use std::io::{self, IsTerminal, Write};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Instant;
 
-use admin_core::escape::{self, one_line};
+use admin_core::text::escape::{self, one_line};
 use dunlin_config::environment;
 use dunlin_config::metric_names::Names;
 use dunlin_config::values::LogFormat;

@@ -1,6 +1,6 @@
 //! `/admin/upgrade`: the formats of all processes, and the last step of an upgrade.
 
-use admin_core::upgrade::Upgrade;
+use admin_core::status::upgrade::Upgrade;
 use axum::Router;
 use axum::extract::State;
 use axum::http::StatusCode;

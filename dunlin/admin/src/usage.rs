@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use admin_core::api::usage::{APPS_PER_PAGE, AppAccess, AppRange, AppUsage, Usage};
-use admin_core::errand::Errand;
+use admin_core::wire::api::usage::{APPS_PER_PAGE, AppAccess, AppRange, AppUsage, Usage};
+use admin_core::wire::errand::Errand;
 use apps_core::edit::Refusal;
 use axum::extract::{RawQuery, State};
 use axum::response::Json;

@@ -4,12 +4,12 @@
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use admin_core::board::Board;
-use admin_core::journal::Journal;
-use admin_core::messages::Watch;
-use admin_core::overview::Overview;
-use admin_core::patch;
-use admin_core::seen::{ClusterView, Members};
+use admin_core::events::journal::Journal;
+use admin_core::stats::board::Board;
+use admin_core::status::overview::Overview;
+use admin_core::status::patch;
+use admin_core::status::seen::{ClusterView, Members};
+use admin_core::wire::messages::Watch;
 use bytes::Bytes;
 use proto::inspection::{Answer, Question};
 use proto::subject::Address;

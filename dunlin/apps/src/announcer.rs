@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use admin_core::messages::Order;
+use admin_core::wire::messages::Order;
 use apps_core::{FromGateway, Page};
 use node::Tenants;
 use proto::id::AppId;

@@ -1,7 +1,7 @@
-//! Sends and receives the [messages](admin_core::messages) about apps and dashboards that
+//! Sends and receives the [messages](admin_core::wire::messages) about apps and dashboards that
 //! processes exchange over the bus. Those of other clusters are ignored.
 
-use admin_core::messages::Relayed;
+use admin_core::wire::messages::Relayed;
 use proto::codec;
 use proto::parts::{self, Parts};
 use proto::senders::OwnCluster;

@@ -1,9 +1,9 @@
-//! Output for people. Text from other machines is [escaped](admin_core::escape) first.
+//! Output for people. Text from other machines is [escaped](admin_core::text::escape) first.
 
 use std::fmt::Display;
 use std::io::Write as _;
 
-pub(crate) use admin_core::escape::{json, one_line, printable};
+pub(crate) use admin_core::text::escape::{json, one_line, printable};
 
 /// Prints a message for people to stderr. A closed stderr is not an error.
 pub fn note(message: impl Display) {

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use admin_core::messages::{ClientProblems, GatewayVitals};
-use admin_core::outcomes::Outcomes;
+use admin_core::stats::outcomes::Outcomes;
+use admin_core::wire::vitals::{ClientProblems, GatewayVitals};
 use gateway_core::gaps::GapKind;
 use gateway_core::prober::Record;
 use proto::condition::{Impact, Kind, Register};

@@ -3,11 +3,12 @@
 
 use std::ops::ControlFlow;
 
-use admin_core::api::console::{Explanation, Unanswered, Verdict};
 use admin_core::console::Survey;
-use admin_core::console::search::{Located, Search, Wanted};
+use admin_core::console::search::{Located, Search};
 use admin_core::console::verdict::Case as Question;
-use admin_core::journal::Entry;
+use admin_core::wire::api::console::{Explanation, Unanswered, Verdict};
+use admin_core::wire::entry::Entry;
+use admin_core::wire::errand::Wanted;
 use proto::console::Subject;
 use proto::id::ConnectionId;
 use proto::message::HistoryPage;

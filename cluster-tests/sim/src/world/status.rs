@@ -5,13 +5,15 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use admin_core::board::Board;
-use admin_core::findings::{Findings, Question, State};
-use admin_core::journal::{Entry, Journal};
-use admin_core::messages::{Clients, GatewayNotice, NodeVitals, Outage, Report};
-use admin_core::outages::Outages;
-use admin_core::roster::Roster;
-use admin_core::seen::{ClusterView, Members};
+use admin_core::events::journal::Journal;
+use admin_core::events::outages::Outages;
+use admin_core::events::roster::Roster;
+use admin_core::stats::board::Board;
+use admin_core::status::findings::{Findings, Question, State};
+use admin_core::status::seen::{ClusterView, Members};
+use admin_core::wire::entry::Entry;
+use admin_core::wire::messages::{Clients, GatewayNotice, Outage, Report};
+use admin_core::wire::vitals::NodeVitals;
 use node_core::cluster::{Cluster, events, inspection};
 use proto::id::GatewayRef;
 use proto::inspection::Answer;

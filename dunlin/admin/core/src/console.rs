@@ -5,7 +5,7 @@
 //!               ◀─ Evidence ── nodes: webhooks of a trace
 //! ```
 //!
-//! An inquiry is an [errand](crate::errand) that only reads, so a gateway may send it too. No owner
+//! An inquiry is an [errand](crate::wire::errand) that only reads, so a gateway may send it too. No owner
 //! knows closed connections, or in which presence channels a user is. So all gateways are asked about
 //! a user, and each answer names those that have not replied.
 
@@ -15,18 +15,18 @@ use std::fmt;
 use std::str::FromStr;
 
 use proto::channel::ChannelKey;
-use proto::console::Subject;
 use proto::console::record::EXAMPLES_MAX;
-use proto::console::traces::Poll;
-use proto::id::AppId;
 use proto::namespace::Namespaces;
-use serde::{Deserialize, Serialize};
 
-use crate::api::console::{Clients, Connection, Errors, Group, Trace, Unanswered};
-use crate::journal::{Entry, EventDetails, GatewayEvent};
+use crate::wire::api::console::{Clients, Connection, Errors, Group, Trace, Unanswered};
+use crate::wire::entry::{Entry, EventDetails, GatewayEvent};
 
+pub mod bundle;
+pub mod differences;
 mod evidence;
+pub mod rules;
 pub mod search;
+pub mod subscribers;
 #[cfg(test)]
 mod tests;
 pub mod verdict;
@@ -48,26 +48,6 @@ const TRACE_MS_MAX: u64 = 15 * 60_000;
 /// For how long a gateway that was declared dead may still have clients. One that only cannot send
 /// even delivers what the shared link brings.
 const DEAD_NAMED_MS: u64 = 5 * 60_000;
-
-/// What a process is asked.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Inquiry {
-    /// The connections and events of a subject, in all channels or in one.
-    Clients(Subject, Option<ChannelKey>),
-    Lagging(Option<AppId>),
-    Largest(Option<AppId>),
-    Errors(Option<AppId>),
-    Trace(Poll),
-    /// The reply is a [`search::Located`].
-    Locate(ChannelKey, search::Wanted),
-    /// Any connections. Version 0.2.0 does not reply to this, nor to the following ones.
-    Sample(Option<AppId>),
-    /// The reply is a [`ChannelPart`](crate::api::subscribers::ChannelPart).
-    Channel(ChannelKey),
-    /// The reply is the number of subscribers of each channel.
-    Counts(Vec<ChannelKey>),
-}
 
 /// The replies to one inquiry, with the names of their processes.
 #[derive(Debug, Clone, Default)]

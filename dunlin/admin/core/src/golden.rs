@@ -5,8 +5,9 @@
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::api::{channels, usage};
-use crate::{bundle, console, errand, journal, messages};
+use crate::console::{self, bundle};
+use crate::wire::api::{channels, usage};
+use crate::wire::{entry, errand, messages, vitals};
 
 /// Checks that each line is read, and written again unchanged.
 fn check<T: Serialize + DeserializeOwned>(lines: &str) {
@@ -18,14 +19,14 @@ fn check<T: Serialize + DeserializeOwned>(lines: &str) {
 
 #[test]
 fn stored_events_keep_their_form() {
-    check::<journal::Entry>(include_str!("../golden/event.jsonl"));
+    check::<entry::Entry>(include_str!("../golden/event.jsonl"));
 }
 
 #[test]
 fn vitals_keep_their_form() {
     check::<messages::Watch>(include_str!("../golden/watch.jsonl"));
     check::<messages::Report>(include_str!("../golden/report.jsonl"));
-    check::<messages::Requests>(include_str!("../golden/requests.jsonl"));
+    check::<vitals::Requests>(include_str!("../golden/requests.jsonl"));
     check::<proto::condition::Condition>(include_str!("../golden/condition.jsonl"));
 }
 

@@ -8,41 +8,18 @@
 //!                                  journal ─┘          ├─▶ channel ───┘
 //!                                                      └─▶ plans
 //! ```
+//!
+//! Each layer uses only those before it: [`text`], [`wire`], [`stats`], [`events`], [`status`], [`console`],
+//! [`actions`].
 
-pub mod api;
-pub mod app_plan;
-pub mod board;
-pub mod bundle;
-pub mod capacity;
-pub mod channel;
+pub mod actions;
 pub mod console;
-mod delays;
-pub mod deliveries;
-pub mod differences;
-pub mod errand;
-pub mod escape;
-pub mod findings;
+pub mod events;
 #[cfg(test)]
 mod golden;
-pub mod hot;
-pub mod incidents;
-pub mod journal;
-pub mod messages;
-pub mod meter;
-pub mod notices;
-pub mod outages;
-pub mod outcomes;
-pub mod overview;
-pub mod patch;
-pub mod plans;
-pub mod problems;
-mod restarts;
-pub mod revoking;
-pub mod rollout;
-pub mod roster;
-pub mod rules;
-pub mod seen;
-pub mod upgrade;
-pub mod words;
+pub mod stats;
+pub mod status;
+pub mod text;
+pub mod wire;
 #[cfg(test)]
 mod world;

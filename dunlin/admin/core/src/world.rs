@@ -11,10 +11,11 @@ use proto::probe::Evidence;
 use proto::shard::{Fence, MapUpdate, Row, ShardId, Sharding};
 use proto::time::{Timestamp, UnixTime};
 
-use crate::board::Board;
-use crate::journal::Journal;
-use crate::messages::{Clients, GatewayNotice, GatewayVitals, NodeVitals, Notice, Report};
-use crate::seen::{ClusterView, Members};
+use crate::events::journal::Journal;
+use crate::stats::board::Board;
+use crate::status::seen::{ClusterView, Members};
+use crate::wire::messages::{Clients, GatewayNotice, Notice, Report};
+use crate::wire::vitals::{GatewayVitals, NodeVitals};
 
 pub(crate) fn before(secs: u64) -> UnixTime {
     UnixTime((1_800_000_000 - secs) * 1_000_000)

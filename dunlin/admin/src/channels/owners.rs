@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use admin_core::api::channels::{
+use admin_core::wire::api::channels::{
     ChannelList, History, HistorySearch, ListCursor, ListedChannel, ListedMember, MemberList,
     TestEvent,
 };
-use admin_core::errand::{Reply, not_understood};
+use admin_core::wire::errand::{Reply, not_understood};
 use apps_core::edit::Refusal;
 use futures_util::{StreamExt, stream};
 use gateway::core::access::check_payload;

@@ -4,13 +4,14 @@ use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use admin_core::api::subscribers::ChannelPart;
+use admin_core::console::rules;
 use admin_core::console::search::{Located, Search};
+use admin_core::console::subscribers::ChannelPart;
 use admin_core::console::{
-    Evidence, Inquiry, ROWS_MAX, SAMPLE_MAX, UNIDENTIFIED_MAX, prefixed_names, survives_crash,
+    Evidence, ROWS_MAX, SAMPLE_MAX, UNIDENTIFIED_MAX, prefixed_names, survives_crash,
 };
-use admin_core::errand::{Reply, not_understood};
-use admin_core::rules;
+use admin_core::wire::errand::Inquiry;
+use admin_core::wire::errand::{Reply, not_understood};
 use apps_core::edit::Refusal;
 use gateway::Recorder;
 use gateway::core::worker::{Selection, Subscribers};

@@ -3,7 +3,7 @@
 
 use std::collections::HashMap;
 
-use admin_core::meter::Window;
+use admin_core::stats::meter::Window;
 use prometheus::proto::{Gauge, Metric, MetricFamily, MetricType};
 use prometheus::{HistogramOpts, HistogramVec, Registry};
 use proto::time::Timestamp;

@@ -12,7 +12,7 @@ pub mod test_event;
 mod text;
 pub mod trace;
 
-use admin_core::plans::Plan;
+use admin_core::wire::api::plan::Plan;
 use clap::{Args, Subcommand};
 use dunlin_config::exit::{Exit, Failure};
 use dunlin_config::{app_argument, values};

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::io::{ErrorKind, Write};
 
-use admin_core::api::inspect::{
+use admin_core::wire::api::inspect::{
     Channel, Event, Events, Gateways, Nodes, ProcessRef, Shard, ShardDetails, Shards,
 };
 use anyhow::{Context, anyhow};

@@ -1,6 +1,6 @@
 //! `dunlin jobs`: webhook deliveries that wait or have failed.
 
-use admin_core::api::jobs::JobList;
+use admin_core::wire::api::jobs::JobList;
 use clap::{Args, Subcommand};
 use dunlin_config::exit::{Exit, Failure};
 use dunlin_config::{app_argument, values};

@@ -7,7 +7,7 @@ use std::fmt::Write as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use admin_core::api::inspect::Nodes;
+use admin_core::wire::api::inspect::Nodes;
 use check::Check;
 use clap::{Args, Subcommand};
 use dunlin_config::exit::{Exit, Failure};

@@ -3,8 +3,8 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use admin_core::api::inspect::ShardDetails;
-use admin_core::api::shards::{Moves, Shard, Shards};
+use admin_core::wire::api::inspect::ShardDetails;
+use admin_core::wire::api::shards::{Moves, Shard, Shards};
 use clap::{Args, Subcommand};
 use dunlin_config::exit::{Exit, Failure};
 use proto::id::NodeId;

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use admin_core::findings::{Findings, Question, State};
-use admin_core::words::length;
+use admin_core::status::findings::{Findings, Question, State};
+use admin_core::text::words::length;
 use clap::Args;
 use dunlin_config::exit::{Exit, Failure};
 

@@ -3,8 +3,8 @@
 use std::io::{IsTerminal, stdout};
 use std::time::Duration;
 
-use admin_core::messages::Process;
-use admin_core::overview::Overview;
+use admin_core::status::overview::Overview;
+use admin_core::wire::vitals::Process;
 use clap::Args;
 use dunlin_config::exit::Failure;
 
@@ -170,7 +170,7 @@ fn text(overview: &Overview, rows_max: usize) -> String {
             [overview.at, event.at].map(|ms| proto::time::UnixTime(ms.saturating_mul(1_000)));
         let line = format!(
             "{:>11}  {} {}",
-            admin_core::words::ago(now, at),
+            admin_core::text::words::ago(now, at),
             event.text,
             event.more
         );

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use admin_core::upgrade::Upgrade;
+use admin_core::status::upgrade::Upgrade;
 use clap::Args;
 use dunlin_config::exit::{Exit, Failure};
 use proto::format::Format;

@@ -10,8 +10,8 @@ use proto::console::record::{Horizon, Record};
 use serde::{Deserialize, Serialize};
 
 use super::ROWS_MAX;
-use crate::api::console::{Connection, Event, Group, Operation};
-use crate::revoking::Restrictions;
+use crate::wire::api::console::{Connection, Event, Group, Operation};
+use crate::wire::api::revoking::Restrictions;
 
 /// Most present subscribers without a user in a reply, and most past ones.
 pub const UNIDENTIFIED_MAX: usize = 32;

@@ -8,28 +8,16 @@ use proto::channel::{ChannelKey, ChannelKind};
 use proto::id::ConnectionId;
 use proto::inspection::{Excerpt, OwnerEvent};
 use proto::message::{HistoryPage, PAGE_MESSAGES_MAX, Read, ReadFrom};
-use proto::position::{Epoch, Offset, Position};
+use proto::position::{Offset, Position};
 use serde::{Deserialize, Serialize};
 
 use super::{PUBLISHING_MS, SKEW_MS};
+use crate::wire::errand::Wanted;
 
 /// Gateways set the times of messages, so a later message can have an earlier time, by this much.
 const DISORDER_MS: u64 = SKEW_MS + PUBLISHING_MS;
 /// Most pages of one search.
 const PAGES_MAX: u32 = 32;
-
-/// Which message an operator means. Times are milliseconds.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Wanted {
-    Latest,
-    /// Without an epoch, it is in the present one.
-    Position(Option<Epoch>, Offset),
-    Nearest {
-        at: u64,
-        within: u64,
-    },
-}
 
 /// What is known of a message. If the history does not have it, that is what the operator has given.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,5 +1,6 @@
 use std::sync::Arc;
 
+use proto::console::Subject;
 use proto::content::Content;
 use proto::message::HistoryPage;
 use proto::position::{Epoch, Offset, Position};
@@ -7,12 +8,13 @@ use proto::publication::{Body, Publication};
 use proto::shard::Fence;
 use proto::time::UnixTime;
 
-use super::search::{Located, Search, Target, Wanted};
+use super::search::{Located, Search, Target};
 use super::verdict::Case;
 use super::*;
-use crate::api::console::Verdict::{self, *};
-use crate::api::console::{Event, Kind, Operation, Subscription};
-use crate::journal::{Entry, EventDetails};
+use crate::wire::api::console::Verdict::{self, *};
+use crate::wire::api::console::{Event, Kind, Operation, Subscription};
+use crate::wire::entry::{Entry, EventDetails};
+use crate::wire::errand::Wanted;
 
 mod advice;
 
@@ -317,7 +319,7 @@ fn a_client_that_could_not_resume_is_not_advised_to() {
     assert!(next(gap("expired", AT - 9)).contains("A client that resumes"));
 
     let mut banned = case(None, vec![closed]);
-    banned.survey.replies[0].1.restrictions = Some(crate::revoking::Restrictions {
+    banned.survey.replies[0].1.restrictions = Some(crate::wire::api::revoking::Restrictions {
         members_can_return: false,
         issued_before: None,
         blocked_until: Some(AT / 1_000 + 60),

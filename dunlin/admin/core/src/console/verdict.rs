@@ -14,11 +14,12 @@ use proto::channel::{ChannelKey, ChannelName};
 use proto::console::Subject;
 use proto::position::Position;
 
-use super::search::{Located, Target, Wanted};
+use super::search::{Located, Target};
 use super::{Evidence, Survey};
-use crate::api::console::{Event, Explanation, Kind, Operation, Publication, Verdict};
-use crate::journal::Entry;
-use crate::words::{counted, length};
+use crate::text::words::{counted, length};
+use crate::wire::api::console::{Event, Explanation, Kind, Operation, Publication, Verdict};
+use crate::wire::entry::Entry;
+use crate::wire::errand::Wanted;
 
 mod advice;
 mod caveats;

@@ -1,6 +1,6 @@
 //! `dunlin inspect apps`: the use, the limits and the errors of each app.
 
-use admin_core::api::usage::Usage;
+use admin_core::wire::api::usage::Usage;
 use clap::Args;
 use dunlin_config::exit::Failure;
 use proto::id::AppId;

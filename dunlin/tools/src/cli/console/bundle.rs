@@ -5,7 +5,7 @@ use std::io::{ErrorKind, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use admin_core::bundle::{FOLDER, Manifest};
+use admin_core::console::bundle::{FOLDER, Manifest};
 use anyhow::{Context, ensure};
 use bytes::Bytes;
 use clap::Args;

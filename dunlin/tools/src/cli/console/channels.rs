@@ -1,7 +1,7 @@
 //! `dunlin inspect channels`, `members` and `history`. Each joins the pages of the server into one.
 
-use admin_core::api::channels::{ChannelList, History, LIMIT_MAX, MemberList};
-use admin_core::words::counted;
+use admin_core::text::words::counted;
+use admin_core::wire::api::channels::{ChannelList, History, LIMIT_MAX, MemberList};
 use clap::Args;
 use dunlin_config::exit::Failure;
 use dunlin_config::values;

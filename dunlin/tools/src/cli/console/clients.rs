@@ -1,7 +1,7 @@
 //! `dunlin inspect user`, `connection`, `subscribers`, `lagging`, `largest` and `errors`.
 
-use admin_core::api::console::{Clients, Errors};
-use admin_core::api::subscribers::Subscribers;
+use admin_core::console::subscribers::Subscribers;
+use admin_core::wire::api::console::{Clients, Errors};
 use clap::Args;
 use dunlin_config::exit::Failure;
 use dunlin_config::{app_argument, values};

@@ -1,6 +1,6 @@
 //! `dunlin disconnect`: closes the connections of a user.
 
-use admin_core::api::console::Disconnected;
+use admin_core::wire::api::console::Disconnected;
 use clap::Args;
 use dunlin_config::exit::{Exit, Failure};
 use serde_json::json;

@@ -1,6 +1,6 @@
 //! `dunlin explain`: says what became of a message for one user, with the evidence.
 
-use admin_core::api::console::Explanation;
+use admin_core::wire::api::console::Explanation;
 use clap::{ArgGroup, Args};
 use dunlin_config::exit::Failure;
 use dunlin_config::values;

@@ -1,7 +1,7 @@
 //! `dunlin revoke`: revokes the tokens of a user, and blocks or unblocks it.
 
-use admin_core::api::console::Unanswered;
-use admin_core::revoking::Restrictions;
+use admin_core::wire::api::console::Unanswered;
+use admin_core::wire::api::revoking::Restrictions;
 use clap::Args;
 use dunlin_config::exit::Failure;
 use dunlin_config::values;

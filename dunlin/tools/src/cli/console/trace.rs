@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use admin_core::api::console::Trace;
-use admin_core::words::length;
+use admin_core::text::words::length;
+use admin_core::wire::api::console::Trace;
 use clap::{ArgGroup, Args};
 use dunlin_config::exit::Failure;
 use dunlin_config::values;

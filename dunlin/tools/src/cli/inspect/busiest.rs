@@ -2,9 +2,9 @@
 
 use std::fmt::Write as _;
 
-use admin_core::api::inspect::{BusiestChannels, BusyChannel, rfc3339};
-use admin_core::overview::{FanoutRow, ShardFanout};
-use admin_core::words::duration;
+use admin_core::text::words::duration;
+use admin_core::wire::api::inspect::{BusiestChannels, BusyChannel, rfc3339};
+use admin_core::wire::api::inspect::{FanoutRow, ShardFanout};
 use clap::Args;
 use dunlin_config::exit::Failure;
 use proto::id::NodeId;

@@ -1,4 +1,4 @@
-use admin_core::api::inspect::{
+use admin_core::wire::api::inspect::{
     BusiestChannels, BusyChannel, BusyNode, ChannelState, Event, Follower, Gateway, Node,
     StandbyDetails,
 };

@@ -7,9 +7,9 @@ use std::io;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use admin_core::api::inspect::{Gateway, Gateways, Node, Nodes};
-use admin_core::capacity::{self, PlannedGateways};
-use admin_core::rollout::{PlannedPods, Pod, Pods};
+use admin_core::actions::capacity::{self, PlannedGateways};
+use admin_core::actions::rollout::{PlannedPods, Pod, Pods};
+use admin_core::wire::api::inspect::{Gateway, Gateways, Node, Nodes};
 use anyhow::{Context, ensure};
 use clap::Args;
 use dunlin_config::exit::{Exit, Failure};

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use admin_core::api::inspect::Nodes;
-use admin_core::rollout::PlannedPods;
+use admin_core::actions::rollout::PlannedPods;
+use admin_core::wire::api::inspect::Nodes;
 use clap::Args;
 use dunlin_config::exit::{Exit, Failure};
 use hyper::StatusCode;
@@ -60,7 +60,7 @@ impl Attempt {
         let is_no_member = || {
             let body: serde_json::Value = serde_json::from_str(&text).unwrap_or_default();
             match body["code"].as_str() {
-                Some(code) => code == admin_core::api::NO_MEMBER,
+                Some(code) => code == admin_core::wire::api::NO_MEMBER,
                 // Nodes of 0.2.0 send no code.
                 None => problem(status, &text).contains("is not a member of the cluster"),
             }

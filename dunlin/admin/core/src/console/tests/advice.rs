@@ -316,7 +316,7 @@ fn end_of_g2(event: GatewayEvent, at: u64, leave_within_s: Option<u32>) -> Entry
             },
             rebirths: 0,
             event,
-            clients: crate::messages::Clients {
+            clients: crate::wire::messages::Clients {
                 leave_within_s,
                 ..Default::default()
             },

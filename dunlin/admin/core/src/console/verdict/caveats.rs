@@ -3,10 +3,11 @@
 use proto::console::Subject;
 
 use super::{Case, Finding, cause};
-use crate::api::console::{Kind, Verdict};
-use crate::console::search::{Located, Wanted, is_for_members};
-use crate::journal::Entry;
-use crate::words::length;
+use crate::console::search::{Located, is_for_members};
+use crate::text::words::length;
+use crate::wire::api::console::{Kind, Verdict};
+use crate::wire::entry::Entry;
+use crate::wire::errand::Wanted;
 
 /// For how long after the restart of a gateway its clients may still be away.
 const RETURNING_MS: u64 = 60_000;

@@ -6,12 +6,14 @@ use proto::console::Subject;
 use proto::inspection::EventKind;
 
 use super::Case;
-use crate::api::console::{Kind, Verdict};
-use crate::console::search::{Located, Wanted};
+use crate::console::search::Located;
 use crate::console::{DEAD_NAMED_MS, SKEW_MS};
-use crate::journal::{ENTRIES_MAX, Entry, EventDetails, GatewayEvent, NOTICED_MAX};
-use crate::outages::UPDATE_MS;
-use crate::words::{length, list};
+use crate::events::journal::{ENTRIES_MAX, NOTICED_MAX};
+use crate::events::outages::UPDATE_MS;
+use crate::text::words::{length, list};
+use crate::wire::api::console::{Kind, Verdict};
+use crate::wire::entry::{Entry, EventDetails, GatewayEvent};
+use crate::wire::errand::Wanted;
 
 /// For how long each process knows that a gateway has ended.
 const JOURNAL_MS: u64 = 60 * 60_000;

@@ -7,11 +7,12 @@ use proto::position::{Offset, Position};
 use proto::time::UnixTime;
 
 use super::{Case, Evidence, Finding, Outcome, RECENT_MS, cause};
-use crate::api::console::{Connection, Event, Kind, Subscription, Verdict};
-use crate::api::inspect::rfc3339;
-use crate::console::search::{Target, Wanted};
+use crate::console::search::Target;
 use crate::console::{PUBLISHING_MS, SKEW_MS};
-use crate::words::length;
+use crate::text::words::length;
+use crate::wire::api::console::{Connection, Event, Kind, Subscription, Verdict};
+use crate::wire::api::inspect::rfc3339;
+use crate::wire::errand::Wanted;
 
 /// A present or past subscription to the channel.
 pub(super) struct Span<'a> {

@@ -1,0 +1,8 @@
+//! Figures over time, of one process and of all.
+
+pub mod board;
+pub(crate) mod delays;
+pub mod deliveries;
+pub mod hot;
+pub mod meter;
+pub mod outcomes;
