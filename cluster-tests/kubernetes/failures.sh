@@ -29,6 +29,7 @@ typo() {
         refused_by node-config 'disk_wait' chart --set node.config.disk_wait=5
         refused_by nats-config 'Duplicate user' chart --set nats.users.node=gateway
         refused_by node-check 'would be called other' chart --set cluster=other
+        refused_by node-check 'not found either' chart --set clusterDomain=cluster.lokal
         not_rendered 'no Secret mistyped' --set-json 'apps=[{"id":"app-id","key":"app-key","secret":{"secretKeyRef":{"name":"mistyped","key":"a"}}}]'
         not_rendered 'no Secret mistyped' --set-json 'node.extraVolumes=[{"name":"a","secret":{"secretName":"mistyped"}}]'
         not_rendered 'no ConfigMap mistyped' --set 'node.envFrom[0].configMapRef.name=mistyped'
@@ -45,9 +46,11 @@ imageless() { # an installation with a wrong image is mended by an upgrade, alth
     have_addresses() { [ "$(pods node status.podIP | wc -w)" = 3 ]; }
     chart --set image.tag=mistyped --set image.pullPolicy=Never
     await 120 'pods of the nodes' have_addresses
-    chart
+    chart &
     # A StatefulSet does not replace pods that have never been ready.
+    await 120 'the new image' is "dunlin:$version" kube get statefulset $release-node -o jsonpath='{.spec.template.spec.containers[0].image}'
     kube delete pods -l app.kubernetes.io/component=node >/dev/null
+    wait $! || fail 'the upgrade was refused'
     credentials
     delivers
 }

@@ -14,6 +14,9 @@ mod this {
 
     use crate::usage::Usage;
 
+    /// The metrics of the reference that this system does not have.
+    pub const ABSENT_METRICS: &[&str] = &[];
+
     /// A thread can end while they are read.
     fn threads(pid: u32) -> Result<impl Iterator<Item = Task>> {
         Ok(Process::new(pid.try_into()?)?.tasks()?.flatten())
@@ -79,6 +82,13 @@ mod this {
     use rustix::process::{Rlimit, getuid};
 
     use crate::usage::Usage;
+
+    pub const ABSENT_METRICS: &[&str] = &[
+        "process_max_fds",
+        "process_open_fds",
+        "process_threads",
+        "process_virtual_memory_bytes",
+    ];
 
     const NEEDS_LINUX: &str = "this test needs Linux";
 

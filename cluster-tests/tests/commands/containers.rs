@@ -129,8 +129,31 @@ async fn the_port_comes_from_a_variable_only_if_listen_names_it() -> Result<()> 
             "{refused:?}"
         );
     }
+    let mut overridden = dev(&in_file, "");
+    overridden.arg(ANY_PORTS[0]);
+    Dev::start_command(overridden).await?;
     let server = Dev::start_command(dev(ANY_PORTS[0], port)).await?;
     assert_ne!(server.clients, address);
     assert!(server.log().contains("and is not used"), "{}", server.log());
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_first_start_that_could_not_listen_is_no_crash() -> Result<()> {
+    let (place, other) = (cluster_tests::single::Single::new()?, Dev::start().await?);
+    let mut server = command([
+        "server",
+        "--app=1:k:s",
+        ANY_PORTS[1],
+        "--listen",
+        &other.clients,
+        "--data",
+    ]);
+    server.arg(&place.data);
+    assert_eq!(run_command(server, "").await?.status.code(), Some(74));
+    let mut server = place.start("").await?;
+    assert!(!server.log().contains("server_crashed"), "{}", server.log());
+    server.kill().await?;
+    assert!(place.start("").await?.log().contains("server_crashed"));
     Ok(())
 }

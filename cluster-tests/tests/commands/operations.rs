@@ -9,6 +9,7 @@ use cluster_tests::certificate::Certificate;
 use cluster_tests::client::{EventStream, Pusher, exchange, get, metric, publish, request};
 use cluster_tests::cluster::Cluster;
 use cluster_tests::process::{Dev, Tool, command, run, run_command};
+use cluster_tests::system::ABSENT_METRICS;
 use cluster_tests::{eventually, repository};
 use futures_util::future::try_join_all;
 use tokio::io::AsyncWriteExt;
@@ -34,9 +35,10 @@ async fn health_metrics_and_status() -> Result<()> {
         .collect();
     assert!(names.len() > 40, "the metrics in the reference: {names:?}");
     for name in names {
-        assert!(
+        assert_eq!(
             page.contains(&format!("# TYPE {name} ")),
-            "a fresh process exposes {name}"
+            !ABSENT_METRICS.contains(&name),
+            "whether a fresh process exposes {name}"
         );
     }
     // Requests with a host name may come from a web page by DNS rebinding.

@@ -15,38 +15,39 @@ use super::values::{clean, items};
 pub(crate) const LISTEN: &str = "expected IP:PORT, such as 127.0.0.1:6001 or [::1]:6001, or :PORT for all \
     IPv4 addresses; host names are not supported";
 
-/// Parses an address to listen on. Its port can be a variable, as in `:$PORT`, because the image has no
-/// shell that would replace it.
+/// Parses an address to listen on.
 pub(crate) fn to_listen_on(text: &str) -> Result<SocketAddr, String> {
-    let (ip, port) = text.rsplit_once(':').ok_or(LISTEN)?;
-    let ip = if ip.is_empty() { "0.0.0.0" } else { ip };
-    let address = format!("{ip}:{}", port_of(port)?);
-    address.parse().map_err(|_| LISTEN.to_owned())
+    let all = if text.starts_with(':') { "0.0.0.0" } else { "" };
+    format!("{all}{text}")
+        .parse()
+        .map_err(|_| LISTEN.to_owned())
 }
 
-/// A port, or a variable that has one: `$NAME` or `${NAME}`.
-fn port_of(text: &str) -> Result<u16, String> {
-    let Some(name) = text.strip_prefix('$') else {
-        return text.parse().map_err(|_| LISTEN.to_owned());
-    };
-    let braced = name.strip_prefix('{').and_then(|it| it.strip_suffix('}'));
-    let variable = Reference::Variable(braced.unwrap_or(name).into());
-    let port = clean(&variable.read()?).parse();
-    port.map_err(|_| format!("{variable} is not a port from 0 to 65535"))
-}
-
-/// The setting `listen`, which can leave the IP address to the command.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// The setting `listen`.
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Listen {
+    /// The command chooses the IP address.
     Port(u16),
     Address(SocketAddr),
+    /// The text before a variable, and its name. The image has no shell that would replace it. It is read
+    /// only if no flag overrides the setting.
+    Variable(String, String),
 }
 
 impl Listen {
-    pub(crate) fn or_at(self, ip: IpAddr) -> SocketAddr {
+    pub(crate) fn or_at(&self, ip: IpAddr) -> Result<SocketAddr, String> {
         match self {
-            Self::Port(port) => (ip, port).into(),
-            Self::Address(address) => address,
+            Self::Port(port) => Ok((ip, *port).into()),
+            Self::Address(address) => Ok(*address),
+            Self::Variable(before, name) => {
+                let variable = Reference::Variable(name.clone());
+                match format!("{before}{}", clean(&variable.read()?)).parse() {
+                    Ok(Self::Variable(..)) | Err(_) => {
+                        Err(format!("{variable} is not a port from 0 to 65535"))
+                    }
+                    Ok(listen) => listen.or_at(ip),
+                }
+            }
         }
     }
 }
@@ -55,10 +56,22 @@ impl FromStr for Listen {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        match text.contains(':') {
-            true => to_listen_on(text).map(Self::Address),
-            false => port_of(text).map(Self::Port),
-        }
+        let parsed = match text.split_once('$') {
+            Some((before, name)) => {
+                let name = name.trim_matches(['{', '}', '(', ')']);
+                let is_name = !name.is_empty()
+                    && name
+                        .chars()
+                        .all(|it| it.is_ascii_alphanumeric() || it == '_');
+                is_name.then(|| Self::Variable(before.into(), name.into()))
+            }
+            None => text
+                .parse()
+                .map(Self::Port)
+                .ok()
+                .or(to_listen_on(text).map(Self::Address).ok()),
+        };
+        parsed.ok_or_else(|| format!("{LISTEN}. A port alone, up to 65535, and $PORT work too"))
     }
 }
 
@@ -365,7 +378,7 @@ mod tests {
         let read = |text: &str| {
             Ok(text
                 .parse::<Listen>()?
-                .or_at([127, 0, 0, 1].into())
+                .or_at([127, 0, 0, 1].into())?
                 .to_string())
         };
         for (text, address) in [
@@ -376,8 +389,17 @@ mod tests {
         ] {
             assert_eq!(read(text), Ok::<_, String>(address.into()));
         }
-        for text in ["", ":", "65536", "::1", "localhost:1", "1.2.3.4", "80/tcp"] {
-            assert_eq!(read(text), Err(LISTEN.into()), "{text}");
+        for text in [
+            "",
+            ":",
+            "65536",
+            "::1",
+            "localhost:1",
+            "1.2.3.4",
+            "80/tcp",
+            "${PORT:-1}",
+        ] {
+            assert!(read(text).unwrap_err().starts_with(LISTEN), "{text}");
         }
         assert!(
             read(":${PATH}")

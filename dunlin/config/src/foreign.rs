@@ -36,7 +36,7 @@ impl File {
             .map_err(|why| format!("the variables of {server:?} cannot be used: {why}"))?;
         let (own, theirs) = (&mut self.clients, other.clients);
         if !self.acme.has_domains() {
-            own.listen = own.listen.or(theirs.listen);
+            own.listen = own.listen.take().or(theirs.listen);
         }
         own.metrics_listen = own.metrics_listen.or(theirs.metrics_listen);
         own.activity_timeout_s = own.activity_timeout_s.or(theirs.activity_timeout_s);

@@ -18,7 +18,7 @@ use super::values::trim;
 
 /// The keys whose value can be a reference, in addition to those of proxies and the headers of
 /// webhooks.
-const KEYS: [&str; 19] = [
+const KEYS: [&str; 18] = [
     "apps[].id",
     "apps[].key",
     "apps[].secret",
@@ -37,7 +37,6 @@ const KEYS: [&str; 19] = [
     "bus",
     "bus_password",
     "bus_user",
-    "listen",
 ];
 const HEADERS: &str = "apps[].webhooks[].headers.";
 

@@ -90,9 +90,9 @@ pub(crate) struct ServerKeys {
 pub(crate) struct ClientKeys {
     /// Address for clients and backends [default: 0.0.0.0:6001; of `dev` 127.0.0.1:6001].
     ///
-    /// A port alone keeps the default IP address, and `:PORT` means all IPv4 addresses. In place of the port, `$PORT` names a variable, also without a shell. Port 0 takes any free port. With `acme`, the default port is 443.
+    /// A port alone keeps the default IP address, and `:PORT` means all IPv4 addresses. In place of the port, `$PORT` names a variable, also without a shell; the file also takes `{ env = "PORT" }`. Port 0 takes any free port. With `acme`, the default port is 443.
     #[arg(long, env = "DUNLIN_LISTEN", value_name = "IP:PORT", value_parser = values::text::<Listen>())]
-    #[serde(deserialize_with = "written::optional")]
+    #[serde(deserialize_with = "written::listen")]
     #[schemars(with = "Option<String>")]
     pub listen: Option<Listen>,
     /// Another address for backends, in a private network [default: not set].

@@ -299,7 +299,9 @@ impl Clients {
             .instance
             .as_ref()
             .map_or((ip, CLIENT_PORT).into(), |instance| instance.listen);
-        let listen = (file.clients.listen).map_or(default, |listen| listen.or_at(default.ip()));
+        let listen =
+            (file.clients.listen.as_ref()).map_or(Ok(default), |listen| listen.or_at(default.ip()));
+        let listen = listen.map_err(|why| format!("listen: {why}"))?;
         if listen == server.admin && listen.port() != 0 {
             return Err(format!(
                 "listen and admin are both {listen}; use different addresses",

@@ -120,6 +120,24 @@ pub(super) fn admin<'de, D: Deserializer<'de>>(d: D) -> Result<Option<SocketAddr
     optional_by(d, address::admin)
 }
 
+/// The setting `listen`, which can be `{ env = "NAME" }`.
+pub(super) fn listen<'de, D: Deserializer<'de>>(d: D) -> Result<Option<address::Listen>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(
+        untagged,
+        expecting = "expected an address, a port or { env = \"NAME\" }"
+    )]
+    enum Written {
+        Variable { env: String },
+        Other(Scalar),
+    }
+    let text = match Written::deserialize(d)? {
+        Written::Variable { env } => format!("${env}"),
+        Written::Other(scalar) => scalar.text()?,
+    };
+    optional(text.into_deserializer())
+}
+
 /// An address to listen on.
 pub(super) fn to_listen_on<'de, D: Deserializer<'de>>(
     d: D,

@@ -25,6 +25,8 @@ use crate::saved::{self, SavedShards};
 const ORIGIN: &str = "single-server";
 /// The key of its catalog of apps.
 const CATALOG: &str = "catalog";
+/// True until the first start that gets as far as its shards.
+const IS_UNUSED: &str = "is-unused";
 /// For how long a crash is a condition.
 const CRASH_SHOWN: Duration = Duration::from_secs(600);
 
@@ -73,7 +75,6 @@ pub struct Single {
     data: PathBuf,
     store: Store,
     origin: Origin,
-    has_run: bool,
     pub(super) format: StoredFormat,
 }
 
@@ -104,6 +105,7 @@ impl Single {
         let format = StoredFormat::open(store.clone())?;
         if known.is_none() {
             format.raise(first_format)?;
+            store.put(IS_UNUSED, &true)?;
         }
         // Higher than before, even if the clock was set back.
         let least = known.map_or(0, |known| known.incarnation.0 + 1);
@@ -116,7 +118,6 @@ impl Single {
             data: data.to_owned(),
             store,
             origin,
-            has_run: known.is_some(),
             format,
         })
     }
@@ -145,7 +146,9 @@ impl Single {
     /// [`Error::Store`].
     pub fn take_saved(&self, namespaces: &Namespaces) -> Result<SavedShards, Error> {
         let saved = SavedShards::read(&self.data, &self.store, &self.origin.writer(), namespaces)?;
-        if self.has_run && !saved.checkpoint.is_found {
+        if matches!(self.store.get(IS_UNUSED), Ok(Some(true))) {
+            self.store.put(IS_UNUSED, &false)?;
+        } else if !saved.checkpoint.is_found {
             let cause =
                 "it left no checkpoint, so channels that are not durable have lost their history";
             conditions::raise_for(CRASH_SHOWN, of_nodes::SERVER_CRASHED, "", cause);

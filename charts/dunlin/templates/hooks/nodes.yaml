@@ -16,6 +16,7 @@
 {{- range include "dunlin.variables" (list (include "dunlin.node.env" .) .Values.node) | fromYamlArray }}
 {{- if and (eq .name "DUNLIN_CLUSTER") .value (not (contains "$(" .value)) }}{{ $env = list (dict "name" "DUNLIN_CHECK_CLUSTER" "value" .value) }}{{ end }}
 {{- end }}
+{{- $env = append $env (dict "name" "DUNLIN_CHECK_KNOWN_HOST" "value" (printf "kubernetes.default.svc.%s." .Values.clusterDomain)) }}
 {{- if include "dunlin.hook.isOn" (list . "checkClients") }}
 {{- $env = append $env (dict "name" "DUNLIN_CHECK_DEPLOYMENT" "value" (printf "%s-gateway" (include "dunlin.name" .))) }}
 {{- $env = append $env (dict "name" "DUNLIN_CHECK_GATEWAYS" "value" (include "dunlin.gateway.planned" .)) }}

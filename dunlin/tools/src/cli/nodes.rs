@@ -48,7 +48,7 @@ enum Command {
     ///
     /// The exit code is 1 if the change would take the majority away, restart a node while
     /// others stop or are not ready, rename the cluster, or leave clients without a gateway; the message says what to do
-    /// instead. It is 69 if the nodes cannot be asked. If no node runs, every change is safe.
+    /// instead. It is 69 if the nodes cannot be asked. If no pod exists, every change is safe.
     Check(Check),
     /// Recover a cluster that has lost a majority of its nodes for good, from one remaining node.
     ///

@@ -60,6 +60,9 @@ pub(super) struct Check {
     /// The clients that one gateway accepts after the change; by default as many as now.
     #[arg(long, env = "DUNLIN_CHECK_CONNECTIONS_MAX", value_name = "N", requires = "deployment", value_parser = values::within(values::count::<u32>, 1..=u32::MAX))]
     connections_max: Option<u32>,
+    /// A name beside those of the pods that always exists. If it does not, theirs prove nothing.
+    #[arg(long, env = "DUNLIN_CHECK_KNOWN_HOST", value_name = "NAME", value_parser = values::text::<String>())]
+    known_host: Option<String>,
     /// Wait this long for the change to become safe.
     #[arg(long, value_name = "SECONDS", default_value_t = 0)]
     wait_s: u64,
@@ -172,7 +175,7 @@ impl Check {
                         gateway_lists.push(gateways);
                     }
                     PodAnswer::Absent => {}
-                    PodAnswer::Silent(error) => silent = Some(error),
+                    PodAnswer::Silent(error) => silent = silent.or(Some(error)),
                 }
             }
             asked.append(&mut next);
@@ -180,6 +183,12 @@ impl Check {
                 .iter()
                 .filter_map(|node| planned.ordinal(&node.name));
             next.extend(ordinals.filter(|ordinal| !asked.contains(ordinal)));
+        }
+        if let Some(host) = self.known_host.as_deref().filter(|_| pods.is_empty()) {
+            let found = tokio::net::lookup_host((host, 0)).await;
+            let why =
+                || format!("{host} is not found either, so the domain of the cluster may be wrong");
+            silent = silent.or(found.with_context(why).err());
         }
         if let Some(error) = silent.filter(|_| members.is_empty()) {
             return Err(Exit::Unavailable.because(format!(
@@ -270,7 +279,7 @@ impl Answers {
         );
         ensure!(
             code.is_success(),
-            "{}; DUNLIN_ADMIN_TOKEN needs the scope cluster:read",
+            "{}; it must be an admin address, and DUNLIN_ADMIN_TOKEN needs the scope cluster:read",
             problem(*code, text)
         );
         let status: Status = serde_json::from_str(text).context("it is not a node")?;
