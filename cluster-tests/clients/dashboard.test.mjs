@@ -106,7 +106,7 @@ test("a hot channel that reaches no mark is listed without a reason, and shows w
     await reads(page, ".figures > div", new RegExp(`^${name}[1-9].*0[\\d.]+ (s|min) agonow$`));
   }
   await page.getByRole("link", { name: HOT }).click();
-  await reads(page, ".stages", /Through n\d to g\d.*Standby confirms.*To the last client/);
+  await reads(page, ".stages", /Through n\d to g\d.*Waits for a worker.*To the last client/);
   await reads(page, ".shares tbody", /^g120.*g210/);
   await reads(page, "article p", /^n\d orders this channel\. 2 gateways deliver it to 30 clients \(\d+% of all\); the fullest has 20\.$/);
   await reads(page, "article td", '"home":2');
@@ -146,7 +146,7 @@ test("text of clients stays text, and data needs its own scope", async (t) => {
     await reader.getByRole("link", { name: /^shard \d+$/ }).click();
     await reader.getByRole("button", { name: "Move" }).click();
     await reads(reader, "dialog", new RegExp(`${why}.*dunlin shards move \\d+ n\\d`));
-    assert.deepEqual(await reader.locator("dialog button").allTextContents(), ["Close"]);
+    assert.deepEqual(await reader.locator("dialog button").allTextContents(), token ? ["Sign in", "Close"] : ["Close"]);
     await reader.close();
   }
 });
@@ -197,7 +197,7 @@ test("a user is found and disconnected", async (t) => {
   await page.keyboard.press("Enter");
   await page.getByRole("link", { name: `user ${user}` }).click();
   await reads(page, "main", "Connected at g2.");
-  await act(page, "Disconnect", "closed, at g2.", () => reads(page, "dialog code", "O\\u0027Zoë"));
+  await act(page, "Disconnect", "closed, at g2.", () => reads(page, "dialog code", "dunlin disconnect '<i>O'\\''Zoë</i>"));
   assert.equal((await client.closed()).code, 4009);
 });
 

@@ -24,7 +24,7 @@ use axum::response::{IntoResponse, Response};
 use hyper::upgrade::OnUpgrade;
 use proto::app::App;
 use proto::error::ErrorCode;
-use proto::outcome::{Operation, Outcome};
+use proto::outcome::{CallerId, Operation, Outcome, Refused};
 use proto_bus::conditions::{self, of_clients::CLIENTS_STUCK};
 
 use crate::admission::{ConnectionPermit, Denial};
@@ -69,14 +69,15 @@ pub(crate) enum RefusalCause {
     Limit,
     /// The request is invalid or not allowed.
     Request(Outcome),
-    /// The path has no route. Status ignores this, because the request concerns no app.
-    Path,
+    /// No client library sends this, but scanners and uptime checks do. Status ignores it.
+    NoClient,
 }
 
 impl RefusalCause {
     pub(crate) fn of(code: ErrorCode) -> Self {
         match code {
             ErrorCode::RateLimited | ErrorCode::OverQuota | ErrorCode::OverCapacity => Self::Limit,
+            ErrorCode::BadRequest => Self::NoClient,
             _ => Self::Request(code.into()),
         }
     }
@@ -228,7 +229,7 @@ impl Attempt {
         let outcome = match cause {
             // Without one, the gateway itself had no room for the client.
             RefusalCause::Limit => *self.exceeded.get_or_init(|| ErrorCode::OverCapacity.into()),
-            RefusalCause::Path => ErrorCode::UnknownRoute.into(),
+            RefusalCause::NoClient => ErrorCode::UnknownRoute.into(),
             RefusalCause::Request(outcome) => {
                 self.count_outcome(app, outcome);
                 outcome
@@ -270,7 +271,12 @@ impl Attempt {
 
     fn count_outcome(&self, app: Option<&App>, outcome: Outcome) {
         let outcomes = &self.context.metrics.outcomes;
-        outcomes.count(app.map(|app| &app.id), Operation::Connect, outcome);
+        let user = self.applicant.user.get().map(|user| Refused {
+            id: CallerId::of(user),
+            is_stale: outcome == ErrorCode::ExpiredToken.into(),
+        });
+        let caller = user.or_else(|| crate::request::caller(Some(&self.request), None));
+        outcomes.count_of(caller, app.map(|app| &app.id), Operation::Connect, outcome);
     }
 }
 

@@ -200,7 +200,8 @@ impl Context {
         limiter
             .into_iter()
             .for_each(|limiter| metrics.count_limited(limiter, 1));
-        metrics.outcomes.count(app, operation, outcome);
+        let caller = crate::request::caller(request, user.as_deref());
+        metrics.outcomes.count_of(caller, app, operation, outcome);
         metrics.recorder.observe(Box::new(Event {
             app: app.cloned(),
             address: request.and_then(|request| self.address(request)),

@@ -2,10 +2,12 @@
 
 use axum::extract::Request;
 use axum::http::header::{AUTHORIZATION, ORIGIN, UPGRADE};
+use axum::http::request::Parts;
 use axum::http::{Extensions, HeaderMap, HeaderName, Uri};
+use proto::outcome::{CallerId, Refused};
 
 /// Whether a request may come from a backend. Scanners try `/api/…` everywhere, but send no key.
-pub(crate) fn is_keyed_post(request: &axum::http::request::Parts) -> bool {
+pub(crate) fn is_keyed_post(request: &Parts) -> bool {
     let mut keys = ["x-api-key", "authorization"].into_iter();
     request.method == axum::http::Method::POST && keys.any(|key| request.headers.contains_key(key))
 }
@@ -32,6 +34,15 @@ pub(crate) fn bearer(headers: &HeaderMap) -> Option<&str> {
     scheme
         .eq_ignore_ascii_case("bearer")
         .then(|| token.trim_start())
+}
+
+/// The sender of a refused request. `expired`: the user of its token, if that has only expired.
+pub(crate) fn caller(request: Option<&Parts>, expired: Option<&str>) -> Option<Refused> {
+    let token = |request: &Parts| {
+        let in_query = || parameter(&request.uri, "token").map(|token| CallerId::of(&token));
+        bearer(&request.headers).map(CallerId::of).or_else(in_query)
+    };
+    Refused::of(expired, request.and_then(token))
 }
 
 /// The origin of the web page that sends the request.

@@ -83,6 +83,7 @@ impl Kind {
     pub const fn new(
         name: &'static str,
         impact: Impact,
+        depth: Depth,
         summary: &'static str,
         step: &'static str,
     ) -> Self {
@@ -93,7 +94,7 @@ impl Kind {
             step,
             alert: None,
             grace: Duration::ZERO,
-            depth: Depth::Cause,
+            depth,
         }
     }
 
@@ -103,11 +104,6 @@ impl Kind {
             alert: Some(alert),
             ..self
         }
-    }
-
-    /// Sets how well it explains a problem.
-    pub const fn depth(self, depth: Depth) -> Self {
-        Self { depth, ..self }
     }
 
     /// Hides the condition until it has lasted for this many seconds.

@@ -305,7 +305,10 @@ impl Event {
     /// Whether the server has refused or ended something. A client that leaves is no error.
     pub fn is_error(&self) -> bool {
         let reason = self.reason.as_deref();
-        !matches!(reason, None | Some("client_closed" | "client_gone"))
+        !matches!(
+            reason,
+            None | Some("client_closed" | "client_gone" | "rebalanced" | "shutdown")
+        )
     }
 
     /// Removes what needs the scope `content:read`.

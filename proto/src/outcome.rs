@@ -2,6 +2,7 @@
 //! outcomes, so it also notices faults that no rule knows.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU16;
 
 use serde::{Deserialize, Serialize};
 
@@ -11,6 +12,8 @@ use crate::id::AppId;
 
 /// Most keys of a [`Tally`] that name an app. Further apps are counted together.
 const KEYS_MAX: usize = 4_096;
+/// Most callers in a [`Tally`]. With more, a single one makes no difference.
+const CALLERS_MAX: usize = 256;
 
 /// How a request has ended, the worst first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -77,18 +80,59 @@ impl From<ErrorCode> for Outcome {
 /// The app of a request, if it is known, its operation and its outcome.
 pub type Key = (Option<AppId>, Operation, Outcome);
 
+/// Who has sent a request: a hash of its user, or else of its token. It is too short to reveal either.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct CallerId(NonZeroU16);
+
+impl CallerId {
+    /// Of a user's id or of a token. It is the same in every process.
+    pub fn of(text: &str) -> Self {
+        let hash = xxhash_rust::xxh3::xxh3_64(text.as_bytes()) as u16;
+        Self(NonZeroU16::new(hash).unwrap_or(NonZeroU16::MAX))
+    }
+}
+
+/// The sender of a refused request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Refused {
+    /// Who it is.
+    pub id: CallerId,
+    /// Whether its token is right, and has only expired.
+    pub is_stale: bool,
+}
+
+impl Refused {
+    /// `expired`: the user of a token that has only expired. `other`: what else is known of the sender.
+    pub fn of(expired: Option<&str>, other: Option<CallerId>) -> Option<Self> {
+        Some(Self {
+            id: expired.map(CallerId::of).or(other)?,
+            is_stale: expired.is_some(),
+        })
+    }
+}
+
 /// Numbers of requests.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Tally(pub BTreeMap<Key, u64>);
+pub struct Tally {
+    /// All of them.
+    pub all: BTreeMap<Key, u64>,
+    /// The part that was refused as wrong, and whose sender is known.
+    pub by_caller: BTreeMap<(Key, Refused), u64>,
+}
 
 impl Tally {
     /// Counts one request.
-    pub fn count(&mut self, app: Option<&AppId>, operation: Operation, outcome: Outcome) {
-        let mut key = (app.cloned(), operation, outcome);
-        if self.0.len() >= KEYS_MAX && !self.0.contains_key(&key) {
+    pub fn count(&mut self, mut key: Key, caller: Option<Refused>) {
+        if self.all.len() >= KEYS_MAX && !self.all.contains_key(&key) {
             key.0 = None;
         }
-        *self.0.entry(key).or_default() += 1;
+        if let Some(caller) = caller.filter(|_| key.2.verdict == Verdict::Refused) {
+            let key = (key.clone(), caller);
+            if self.by_caller.len() < CALLERS_MAX || self.by_caller.contains_key(&key) {
+                *self.by_caller.entry(key).or_default() += 1;
+            }
+        }
+        *self.all.entry(key).or_default() += 1;
     }
 }
 
@@ -112,9 +156,9 @@ mod tests {
         let mut tally = Tally::default();
         for number in 0..KEYS_MAX + 7 {
             let app = format!("app-{number}").parse().unwrap();
-            tally.count(Some(&app), Operation::Publish, Outcome::ACCEPTED);
+            tally.count((Some(app), Operation::Publish, Outcome::ACCEPTED), None);
         }
-        assert_eq!(tally.0.len(), KEYS_MAX + 1);
-        assert_eq!(tally.0[&(None, Operation::Publish, Outcome::ACCEPTED)], 7);
+        assert_eq!(tally.all.len(), KEYS_MAX + 1);
+        assert_eq!(tally.all[&(None, Operation::Publish, Outcome::ACCEPTED)], 7);
     }
 }

@@ -1,10 +1,11 @@
 // Connections without an SDK. They keep every byte that arrives, so that no library can hide a leak.
 
-import { createHash, createHmac } from "node:crypto";
+import { createHash } from "node:crypto";
 import { Agent, request } from "node:http";
 import { text } from "node:stream/consumers";
 import { Centrifuge } from "centrifuge/build/protobuf";
 import WebSocket from "ws";
+import { hmac, jwt } from "../jwt.mjs";
 import { Inbox, gateways } from "../support.mjs";
 
 /** Clients use the first gateway. Backends and emulation use the last. */
@@ -12,12 +13,7 @@ export const [near, far] = [gateways[0], gateways.at(-1)];
 const agent = new Agent({ keepAlive: true });
 const protobuf = new Centrifuge("ws://127.0.0.1", { websocket: WebSocket })._codec;
 
-export const hmac = (secret, data, encoding = "hex") => createHmac("sha256", secret).update(data).digest(encoding);
-
-export function jwt(secret, claims, header) {
-  const signed = [{ alg: "HS256", ...header }, claims].map((part) => Buffer.from(JSON.stringify(part)).toString("base64url")).join(".");
-  return `${signed}.${hmac(secret, signed, "base64url")}`;
-}
+export { hmac, jwt };
 
 /** Resolves to the status, the headers and the text of a response. */
 export function http(path, { body, headers, at = far } = {}) {

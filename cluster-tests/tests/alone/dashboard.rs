@@ -83,3 +83,14 @@ async fn the_dashboard_works_behind_proxies() -> Result<()> {
     })
     .await
 }
+
+#[tokio::test]
+async fn an_ordinary_day_raises_no_alarm() -> Result<()> {
+    let nats = cluster_tests::nats::binary()?.display().to_string();
+    run_node_test(
+        "ordinary-day.test.mjs",
+        &[("NATS_SERVER", nats)],
+        String::new,
+    )
+    .await
+}

@@ -146,6 +146,8 @@ async fn unknown_names_prove_that_no_cluster_runs() -> Result<()> {
         ended.stdout, "no cluster runs, so the change is safe\n",
         "{ended:?}"
     );
+    let ended = run(format!("{line} --known-host={host}").split(' ')).await?;
+    assert!(ended.stderr.contains("is not found either"), "{ended:?}");
     Ok(())
 }
 

@@ -30,6 +30,11 @@ async fn the_dashboard_of_one_server_shows_its_app() -> Result<()> {
 }
 
 #[tokio::test]
+async fn the_buttons_of_the_dashboard_work() -> Result<()> {
+    clients::node_test("dashboard-buttons.test.mjs").await
+}
+
+#[tokio::test]
 async fn the_dashboard_of_mastodon_shows_its_timelines() -> Result<()> {
     mastodon::node_test("dashboard-mastodon.test.mjs").await
 }

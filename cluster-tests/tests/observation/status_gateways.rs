@@ -112,6 +112,34 @@ async fn starts_stops_and_crashes_of_gateways_are_reported_with_their_losses() -
 
 /// With `TESTED_BINARY` of a release whose status ignores gateways, the referee fails this test.
 #[tokio::test]
+async fn a_gateway_that_vanishes_while_all_nodes_are_down_is_named() -> Result<()> {
+    let mut cluster = Cluster::start().await?;
+    let _clients = clients(cluster.gateway("g2"), 3).await?;
+    for node in ["n1", "n2", "n3"] {
+        let journal = cluster.data(node).join("events.jsonl");
+        let has_clients = async || {
+            std::fs::read_to_string(&journal)
+                .ok()
+                .filter(|text| text.contains("\"plain\":3"))
+        };
+        eventually("the node has stored the clients of g2", has_clients).await;
+    }
+    for node in ["n1", "n2", "n3"] {
+        cluster.kill_node(node).await?;
+    }
+    cluster.kill_gateway("g2").await?;
+    for node in ["n1", "n2", "n3"] {
+        cluster.add_node(node, &[]).await?;
+    }
+    cluster.ready().await;
+    let admin = &cluster.node("n1").admin;
+    event(admin, "Gateway g2 crashed or lost NATS").await;
+    let status = run(["status", "--admin", admin]).await?.stdout;
+    assert!(status.starts_with("g2 fell silent"), "{status}");
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_cluster_without_gateways_is_not_served_and_the_outage_stays_in_the_events() -> Result<()>
 {
     let mut cluster = Cluster::start().await?;

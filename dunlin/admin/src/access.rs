@@ -2,7 +2,7 @@
 //!
 //! With tokens, a request needs one with the right scope. Without tokens, the address is a
 //! loopback address, and the danger is a web page in the operator's browser: no page may change
-//! anything, and a page that uses DNS rebinding may not read anything.
+//! anything, except the dashboard of `dunlin dev`, and a page that uses DNS rebinding may not read anything.
 //!
 //! A proxy that controls access itself uses `Authorization` and the status 401. So the dashboard
 //! sends its token in [`OWN_HEADER`], and is refused with 403: after a 401, a browser forgets the
@@ -100,7 +100,10 @@ impl Admin {
         if is_rebindable(headers) && !host.is_some_and(|host| self.hosts.contains(&host)) {
             return Err(Cause::Host);
         }
-        if scope == Scope::ClusterAdmin && headers.contains_key(ORIGIN) {
+        let origin = text(ORIGIN.as_str()).and_then(|origin| origin.strip_prefix("http://"));
+        let is_own_page =
+            self.role == Role::Dev && origin.is_some() && origin == text(HOST.as_str());
+        if scope == Scope::ClusterAdmin && headers.contains_key(ORIGIN) && !is_own_page {
             return Err(Cause::Origin);
         }
         let has_token = self.content_token.as_ref().is_some_and(|token| {

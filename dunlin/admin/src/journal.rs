@@ -12,8 +12,8 @@ use admin_core::status::seen::leads;
 use admin_core::wire::entry::Entry;
 use admin_core::wire::messages::Order;
 use node::Membership;
-use proto::id::NodeId;
-use proto::id::NodeRef;
+use proto::id::{NodeId, NodeRef};
+use proto::inspection::{Answer, Question};
 use proto::node_state::Liveness;
 use proto::subject::Address;
 use proto::time::UnixTime;
@@ -28,6 +28,9 @@ use super::Admin;
 const FILE: &str = "events.jsonl";
 /// Time between two looks at the bus, and between two writes.
 const PERIOD: Duration = Duration::from_secs(1);
+
+/// In this time on the bus, a new node has heard all gateways, and has recalled what it has missed.
+const GATEWAYS_HEARD: Duration = Duration::from_secs(8);
 
 /// Reads the journal of a node. The node works without it, so a problem is only logged.
 pub fn load(data: &Path) -> Journal {
@@ -85,12 +88,21 @@ pub async fn record(admin: Admin, membership: Arc<Membership>, me: NodeRef, mut 
     let mut gone = Arc::clone(&snapshots.borrow().agreed.gone);
     let mut recorder = Recorder::new(me.id.clone());
     let started = UnixTime::now();
+    let mut heard_since = Some(started);
     admin
         .journal
         .send_modify(|journal| journal.add(Entry::started(started, me.clone())));
     loop {
         let snapshot = Arc::clone(&snapshots.borrow_and_update());
         let has_bus = admin.relay.is_connected();
+        if !has_bus {
+            heard_since = heard_since.map(|_| UnixTime::now());
+        } else if heard_since.is_some_and(|since| UnixTime::now().since(since) >= GATEWAYS_HEARD)
+            && let Answer::Gateways(heard) = admin.inspector.ask(Question::Gateways).await
+        {
+            heard_since = None;
+            (admin.journal).send_modify(|journal| journal.record_vanished(UnixTime::now(), &heard));
+        }
         let others = snapshot
             .members
             .iter()

@@ -60,14 +60,17 @@ impl Notices {
         }
         let at = UnixTime::now();
         self.outages.receive(at, &notice.from, notice.outage);
+        let Some(notice) = notice.gateway else { return };
         let mut roster = admin.roster.lock().unwrap_or_else(PoisonError::into_inner);
-        let news = notice.gateway.map(|gateway| roster.receive(gateway));
+        let is_first = !roster.knows(&notice.gateway.id);
+        let news = roster.receive(notice.clone());
         drop(roster);
-        for what in news.into_iter().flatten() {
-            admin
-                .journal
-                .send_modify(|journal| journal.add(Entry { at, what }));
-        }
+        admin.journal.send_if_modified(|journal| {
+            let has_changed = journal.update_gateway(at, &notice, is_first) | !news.is_empty();
+            news.into_iter()
+                .for_each(|what| journal.add(Entry { at, what }));
+            has_changed
+        });
     }
 
     /// Has to be called once a second, with the number of gateways that this node hears.

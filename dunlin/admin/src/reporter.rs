@@ -249,7 +249,12 @@ impl Reporter {
                 .timings
                 .retain(|(_, timing)| timing.arrivals + timing.sweeps > 0);
             let mut outcomes = self.admin.errands.outcomes();
-            outcomes.add(now, part.metrics.outcomes.take());
+            outcomes.add(now, part.metrics.outcomes.take(), |app| match app {
+                None => reading.clients,
+                // Other gateways may serve the app.
+                Some(_) if self.admin.role == super::Role::Gateway => u64::MAX,
+                Some(app) => part.admission.connections_of(app).into(),
+            });
             for (kind, verdict) in [
                 (of_clients::REQUESTS_FAIL, Verdict::Failed),
                 (of_clients::REQUESTS_LIMITED, Verdict::Limited),
@@ -338,7 +343,7 @@ impl Reporter {
             let outcomes = self.admin.errands.outcomes();
             vitals.failed = outcomes.number(&[Verdict::Failed]);
             vitals.refused = outcomes.number(&[Verdict::Limited, Verdict::Refused]);
-            vitals.requests = outcomes.rows();
+            (vitals.requests, vitals.callers) = (outcomes.rows(), outcomes.callers(now));
             vitals.process = self.process.clone();
             vitals.apps = part
                 .apps

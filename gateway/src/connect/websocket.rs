@@ -106,7 +106,7 @@ async fn close_with(
 ) -> Response {
     let cause = match close.reason {
         CloseReason::Full | CloseReason::OverQuota => RefusalCause::Limit,
-        CloseReason::UnknownPath => RefusalCause::Path,
+        CloseReason::UnknownPath | CloseReason::InvalidVersion => RefusalCause::NoClient,
         reason => RefusalCause::Request(Outcome::of_status(400, reason.label())),
     };
     attempt.refuse(app, cause, close.reason.label(), &close.message);

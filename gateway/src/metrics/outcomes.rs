@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use proto::id::AppId;
-use proto::outcome::{Operation, Outcome, Tally};
+use proto::outcome::{Operation, Outcome, Refused, Tally};
 
 use crate::protocol::CloseReason;
 
@@ -30,7 +30,18 @@ impl Outcomes {
     }
 
     pub(crate) fn count(&self, app: Option<&AppId>, operation: Operation, outcome: Outcome) {
-        self.tally().count(app, operation, outcome);
+        self.count_of(None, app, operation, outcome);
+    }
+
+    pub(crate) fn count_of(
+        &self,
+        caller: Option<Refused>,
+        app: Option<&AppId>,
+        operation: Operation,
+        outcome: Outcome,
+    ) {
+        self.tally()
+            .count((app.cloned(), operation, outcome), caller);
     }
 
     pub(crate) fn count_plain(&self) {

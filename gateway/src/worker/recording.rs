@@ -52,10 +52,13 @@ pub(super) fn record(metrics: &Metrics, traffic: &mut AppTraffic, count: Count) 
             transport,
             operation,
             outcome,
+            caller,
             is_repeated,
         } => {
             if !is_repeated {
-                metrics.outcomes.count(Some(&app), operation, outcome);
+                metrics
+                    .outcomes
+                    .count_of(caller, Some(&app), operation, outcome);
             }
             match operation {
                 Operation::Connect => metrics.connections.count_connect(transport, outcome),

@@ -146,6 +146,8 @@ pub struct Stats {
     pub unsent: u64,
     /// Whether the bus is reachable.
     pub connected: bool,
+    /// Whether its server has announced that it shuts down.
+    pub is_leaving: bool,
     /// How often the connection was restored.
     pub reconnects: u64,
     /// How often the bus has switched to an [`OtherServer`].

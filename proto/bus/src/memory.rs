@@ -75,6 +75,7 @@ impl Bus for MemoryBus {
             dropped: self.inner.dropped.load(Ordering::Relaxed),
             unsent: 0,
             connected: true,
+            is_leaving: false,
             reconnects: 0,
             switches: 0,
             refused: 0,

@@ -31,7 +31,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::future::ready;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Instant;
 
@@ -128,6 +128,8 @@ struct Counters {
     dropped: AtomicU64,
     unsent: AtomicU64,
     switches: AtomicU64,
+    /// Whether the present server is in lame duck mode.
+    is_leaving: AtomicBool,
     /// The largest payload since the last violation of a limit.
     largest: AtomicUsize,
     /// A size below the limit of the account, which servers state only after the login, where the client
@@ -184,6 +186,7 @@ impl NatsBus {
     /// Uses another connection from now on, and repeats all subscriptions there.
     fn switch(&self, next: Connection) {
         self.current.replace(next);
+        self.counters.is_leaving.store(false, Ordering::Relaxed);
         self.counters.switches.fetch_add(1, Ordering::Relaxed);
         self.refusals
             .change(|permissions| permissions.connected(Instant::now()));
@@ -362,6 +365,7 @@ impl Bus for NatsBus {
             dropped: self.counters.dropped.load(Ordering::Relaxed),
             unsent: self.counters.unsent.load(Ordering::Relaxed),
             connected: connection.is_connected(),
+            is_leaving: self.counters.is_leaving.load(Ordering::Relaxed),
             reconnects: connection.reconnects(),
             switches: self.counters.switches.load(Ordering::Relaxed),
             refused: self.refusals.count() as u64,

@@ -20,7 +20,7 @@ use proto::time::Timestamp;
 /// For how long a switch is shown. Nothing reports that the route is repaired.
 const SWITCH_SHOWN: Duration = Duration::from_secs(300);
 
-/// Keeps a process at a server that delivers the beats of the nodes.
+/// Keeps a process at a server that delivers the beats of the nodes, and does not shut down.
 #[derive(Debug)]
 pub struct Switcher {
     split: Split,
@@ -62,9 +62,10 @@ impl Switcher {
         if !self.bus.can_split() || !self.checks.allows(now) {
             return;
         }
-        if !self.bus.stats().connected {
+        let stats = self.bus.stats();
+        if !stats.connected {
             self.split.restart();
-        } else if self.split.check(now, expected()) {
+        } else if self.split.check(now, expected()) || stats.is_leaving && self.search.is_none() {
             self.search = Some(self.bus.listen_elsewhere(&self.beats));
         }
         let cause = "the node is down, or the bus is split and no other NATS server is better";
@@ -79,7 +80,17 @@ impl Switcher {
             Some(found) => found.unwrap_or_default(),
         };
         self.search = None;
-        self.choose(now, ours, servers);
+        if !stats.is_leaving {
+            return self.choose(now, ours, servers);
+        }
+        // Leaving first costs no time without a connection.
+        if let Some(best) = servers
+            .into_iter()
+            .max_by_key(|server| senders(ours, server).len())
+        {
+            self.split.restart();
+            (best.switch)();
+        }
     }
 
     /// The state of the rule, as of the last tick.

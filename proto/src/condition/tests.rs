@@ -1,7 +1,20 @@
 use super::*;
 
-const DISK: Kind = Kind::new("disk", Impact::Outage, "A disk is full", "Free some space.");
-const BUS: Kind = Kind::new("bus", Impact::Risk, "NATS is away", "Start it.").grace_s(3);
+const DISK: Kind = Kind::new(
+    "disk",
+    Impact::Outage,
+    Depth::Cause,
+    "A disk is full",
+    "Free some space.",
+);
+const BUS: Kind = Kind::new(
+    "bus",
+    Impact::Risk,
+    Depth::Cause,
+    "NATS is away",
+    "Start it.",
+)
+.grace_s(3);
 
 fn at(seconds: u64) -> Timestamp {
     Timestamp(seconds * 1_000)

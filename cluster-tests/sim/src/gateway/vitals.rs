@@ -6,15 +6,16 @@ use admin_core::stats::outcomes::Outcomes;
 use admin_core::wire::vitals::{ClientProblems, GatewayVitals};
 use gateway_core::gaps::GapKind;
 use gateway_core::prober::Record;
-use proto::condition::{Impact, Kind, Register};
+use proto::condition::{Depth, Impact, Kind, Register};
 use proto::error::ErrorCode;
-use proto::outcome::{Operation, Outcome, Tally, Verdict};
+use proto::outcome::{CallerId, Operation, Outcome, Refused, Tally, Verdict};
 use proto::time::Timestamp;
 
 /// Stands for the conditions that the shells raise when requests or probes fail, or channels are behind.
 const FAILING: &Kind = &Kind::new(
     "failing",
     Impact::Outage,
+    Depth::Symptom,
     "Requests or probes fail",
     "Read the log.",
 );
@@ -30,11 +31,8 @@ pub(super) struct Vitals {
 
 impl Vitals {
     pub(super) fn count_publish(&mut self, error: Option<ErrorCode>) {
-        self.tally.count(
-            None,
-            Operation::Publish,
-            error.map_or(Outcome::ACCEPTED, Outcome::from),
-        );
+        let outcome = error.map_or(Outcome::ACCEPTED, Outcome::from);
+        self.tally.count((None, Operation::Publish, outcome), None);
     }
 
     /// Counts a gap for all subscribers of a channel.
@@ -45,12 +43,42 @@ impl Vitals {
     pub(super) fn tick(&mut self, now: Timestamp) {
         if self.added_at.is_none_or(|at| now.since(at).as_secs() >= 1) {
             self.added_at = Some(now);
-            self.outcomes.add(now, std::mem::take(&mut self.tally));
+            self.add_noise(now);
+            self.outcomes
+                .add(now, std::mem::take(&mut self.tally), |_| 1);
+        }
+    }
+
+    /// A stale tab, a script with a wrong token and a scanner try each gateway, at rates that vary with the time.
+    fn add_noise(&mut self, now: Timestamp) {
+        let senders = [
+            (
+                "shop",
+                ErrorCode::ExpiredToken,
+                Refused::of(Some("42"), None),
+            ),
+            (
+                "shop",
+                ErrorCode::BadToken,
+                Refused::of(None, Some(CallerId::of("wrong"))),
+            ),
+            ("", ErrorCode::UnknownApp, None),
+        ];
+        for ((app, code, caller), modulus) in senders.into_iter().zip([7, 11, 13]) {
+            for _ in 0..now.0 % modulus {
+                self.tally
+                    .count((app.parse().ok(), Operation::Connect, code.into()), caller);
+            }
         }
     }
 
     pub(super) fn report(&self, now: Timestamp, channels_behind: usize) -> GatewayVitals {
         let mut causes: BTreeMap<_, _> = self.outcomes.causes(Verdict::Failed);
+        let alarms = (
+            self.outcomes.all_refused(now),
+            self.outcomes.causes(Verdict::Refused),
+        );
+        assert_eq!(alarms, Default::default(), "noise raises no condition");
         causes.extend(
             self.probes
                 .failing
@@ -64,6 +92,8 @@ impl Vitals {
             probes: Some(self.probes.evidence(now)),
             conditions: register.conditions(now),
             last_hour: self.problems,
+            requests: self.outcomes.rows(),
+            callers: self.outcomes.callers(now),
             ..GatewayVitals::default()
         }
     }

@@ -1,6 +1,7 @@
 //! Figures over time, of one process and of all.
 
 pub mod board;
+mod callers;
 pub(crate) mod delays;
 pub mod deliveries;
 pub mod hot;

@@ -2,7 +2,8 @@
 
 import { fill, foreign, h, part } from "./dom.js";
 import { named } from "./format.js";
-import { Refused, SignedOut, base, isCluster, json, session } from "./server.js";
+import { tokenForm } from "./replies.js";
+import { Refused, SignedOut, base, changeToken, isCluster, isOpen, json, session } from "./server.js";
 
 /**
  * @typedef {object} Action
@@ -50,7 +51,13 @@ export const gatewayActions = (name) =>
 /** @param {string} app @param {string} user */
 export const userActions = (app, user) =>
   button(
-    { verb: "Disconnect", object: user, path: () => "/admin/users/disconnect", body: { app, user } },
+    {
+      verb: "Disconnect",
+      object: user,
+      path: () => "/admin/users/disconnect",
+      command: () => `dunlin disconnect ${quoted(user)} --app ${quoted(app)}`,
+      body: { app, user },
+    },
     "Disconnect",
   );
 
@@ -116,11 +123,14 @@ export const button = (action, text = `${action.verb} ${action.object}`) =>
 export function restriction() {
   if (session.mode === "gateway")
     return "A gateway cannot change the cluster. Use the dashboard of a node, or this command with the admin address of a node:";
+  if (isOpen()) return false;
   if (!session.tokens) return "Without admin tokens, the dashboard only reads. Use this command:";
-  return (
-    !session.scopes.includes("cluster:admin") && "This needs a token with the scope cluster:admin. The command is:"
-  );
+  return lacksToken() && "This needs a token with the scope cluster:admin. Enter one, or use this command:";
 }
+
+/** Whether another token would let this viewer act. */
+export const lacksToken = () =>
+  session.tokens && session.mode !== "gateway" && !session.scopes.includes("cluster:admin");
 
 /** @param {Action} action @param {string} node */
 export function command(action, node) {
@@ -180,6 +190,17 @@ export function openAction(action) {
     part("dialog [autofocus]").focus();
     void send({ expect: plan?.expect });
   };
+  /** @param {string} token */
+  const signIn = (token) =>
+    changeToken(token).then(
+      () => (lacksToken() ? refuse("This token does not have the scope cluster:admin.") : openAction(action)),
+      (error) => refuse(error instanceof Refused ? "This process does not know the token." : "There was no answer."),
+    );
+  /** @param {string} why */
+  const refuse = (why) => {
+    problem = why;
+    draw();
+  };
   const draw = () => {
     const waiting = isDone ? "Done. It is recorded in the events." : !problem && "Asking the cluster…";
     const disabled = !plan || Boolean(plan.blocked) || (action.isFinal && typed !== action.object);
@@ -204,6 +225,7 @@ export function openAction(action) {
         (plan?.says ?? [restricted || waiting]).map((text) => h("p", {}, text && foreign(text))),
       ),
       isDone && action.result ? h("div", {}, action.result(outcome)) : h("code", {}, foreign(command(action, node))),
+      lacksToken() && tokenForm("admin-token", "cluster:admin", signIn),
       action.isFinal &&
         !restricted &&
         h("label", {}, `Type ${action.object} to confirm`, h("input", { oninput, autocomplete: "off" })),
@@ -233,4 +255,15 @@ export function offerCopy(text) {
   );
   dialog.showModal();
   area.select();
+}
+
+/** Shows something as wide as the window. @param {string} heading @param {Element} content */
+export function enlarge(heading, content) {
+  latest++;
+  dialog.replaceChildren(
+    h("h2", { id: "action" }, heading),
+    h("div.large", {}, content),
+    h("p.buttons", {}, h("button", { onclick: () => dialog.close() }, "Close")),
+  );
+  dialog.showModal();
 }

@@ -1,5 +1,6 @@
 // Small charts. The text beside each one says the same, so screen readers skip them.
 
+import { enlarge } from "./actions.js";
 import { h } from "./dom.js";
 import { count } from "./format.js";
 
@@ -38,23 +39,29 @@ export function trend({ least, label }, step, ...series) {
   };
   const axis = (/** @type {string} */ name, /** @type {string[]} */ labels) =>
     h(
-      `div.${name}`,
+      `span.${name}`,
       {},
       labels.map((text) => h("span", {}, text)),
     );
   const seconds = step * Math.max(1, series[0].length - 1);
-  return h(
-    "div.chart",
-    { "aria-hidden": "true" },
-    axis("values", [label(top), label(top / 2), "0"]),
-    chart(
-      "trend",
-      h("path.area", { d: `M0 100L${line(series[0])}V100z` }),
-      h("path.grid", { d: "M0 0H100M0 50H100M0 0V100H100" }),
-      series.map((values) => h("path.line", { d: `M${line(values)}` })),
-    ),
-    axis("times", [seconds < 120 ? `${seconds} s ago` : `${count(seconds / 60)} min ago`, "now"]),
-  );
+  const draw = () =>
+    h(
+      "span.chart",
+      { "aria-hidden": "true" },
+      axis("values", [label(top), label(top / 2), "0"]),
+      chart(
+        "trend",
+        h("path.area", { d: `M0 100L${line(series[0])}V100z` }),
+        h("path.grid", { d: "M0 0H100M0 50H100M0 0V100H100" }),
+        series.map((values) => h("path.line", { d: `M${line(values)}` })),
+      ),
+      axis("times", [seconds < 120 ? `${seconds} s ago` : `${count(seconds / 60)} min ago`, "now"]),
+    );
+  const onclick = (/** @type {Event} */ event) => {
+    const heading = /** @type {Element} */ (event.currentTarget).parentElement?.querySelector("h2");
+    enlarge(heading?.textContent ?? "Chart", draw());
+  };
+  return h("button.enlarges", { onclick, "aria-label": "Enlarge the chart", title: "Enlarge" }, draw());
 }
 
 /** A bar between two fractions of the width. @param {string} look @param {number} to @param {number} [from] */

@@ -100,5 +100,39 @@ export const section = (heading, ...children) => h("section", {}, h("h2", {}, he
 /** Most characters of a client's data in a cell. */
 export const EXCERPT_MAX = 300;
 
+/** Shorter JSON is easier to read on one line. */
+const ONE_LINE_MAX = 60;
+
+/** Longer JSON with indented lines. Its values stay as they are written, also large numbers. @param {string} text */
+export function formatted(text) {
+  if (text.length <= ONE_LINE_MAX || !isJson(text)) return text;
+  let depth = 0;
+  const newLine = () => `\n${"  ".repeat(Math.min(depth, 20))}`;
+  return text.replace(/"(?:[^"\\]|\\.)*"|\{\s*\}|\[\s*\]|[{}[\],:]|\s+/g, (token) => {
+    if (token === "{" || token === "[") return (depth++, token + newLine());
+    if (token === "}" || token === "]") return (depth--, newLine() + token);
+    return { ",": `,${newLine()}`, ":": ": " }[token] ?? token.trim();
+  });
+}
+
 /** @param {string} text */
-export const excerpt = (text) => [foreign(text.slice(0, EXCERPT_MAX)), text.length > EXCERPT_MAX && "…"];
+function isJson(text) {
+  try {
+    return typeof JSON.parse(text) === "object";
+  } catch {
+    return false;
+  }
+}
+
+/** @param {string} text */
+export function excerpt(text) {
+  const whole = formatted(text);
+  const [start, rest] = [whole.slice(0, EXCERPT_MAX), whole.length > EXCERPT_MAX && "…"];
+  if (whole === text) return [foreign(start), rest];
+  return h(
+    "span.json",
+    {},
+    start.split("\n").map((line, i) => [i > 0 && "\n", foreign(line)]),
+    rest,
+  );
+}

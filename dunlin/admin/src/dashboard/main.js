@@ -19,7 +19,7 @@ import { dashboardOf, gateways, nodes } from "./screens/processes.js";
 import { shards } from "./screens/shards.js";
 import { support } from "./screens/support.js";
 import { trace } from "./screens/trace.js";
-import { Refused, SignedOut, hasToken, keepToken, session } from "./server.js";
+import { Refused, SignedOut, hasToken, isOpen, keepToken, session } from "./server.js";
 import { follow } from "./stream.js";
 
 const SCREENS = new Map(
@@ -88,7 +88,11 @@ function update(next) {
     ` (${session.scopes.join(", ")}). `,
     h("button", { onclick: signOut }, "Sign out"),
   ];
-  fill(part("#process"), `Dunlin ${session.version}`, session.tokens || hasToken() ? viewer : ", read-only");
+  fill(
+    part("#process"),
+    `Dunlin ${session.version}`,
+    session.tokens || hasToken() ? viewer : !isOpen() && ", read-only",
+  );
   show();
 }
 

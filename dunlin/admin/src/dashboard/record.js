@@ -5,9 +5,9 @@ import { dim, excerpt, foreign, h } from "./dom.js";
 import { amount, count, instant, length, size, words } from "./format.js";
 import { table } from "./table.js";
 
-/** The channel of a user whose id the viewer may not see. */
-const HIDDEN_CHANNEL = "#server-to-user-";
-const ORDINARY_CLOSES = ["client_closed", "client_gone"];
+/** The name of a channel whose users the viewer may not see. */
+const HIDDEN_CHANNEL = /#(server-to-user-)?$/;
+const ORDINARY_CLOSES = ["client_closed", "client_gone", "rebalanced", "shutdown"];
 /** Most last positions in the row of an event. */
 const POSITIONS_MAX = 5;
 
@@ -16,7 +16,11 @@ export const listed = (items) => items.flatMap((item, i) => [i > 0 && ", ", item
 
 /** @param {string | null} app @param {string} name */
 export const channelLink = (app, name) =>
-  app && name !== HIDDEN_CHANNEL ? link(["channels", app, name], foreign(name)) : foreign(name);
+  app && !HIDDEN_CHANNEL.test(name)
+    ? link(["channels", app, name], foreign(name))
+    : name.startsWith("#")
+      ? dim("the channel of a user")
+      : foreign(name);
 
 /** @param {{ app: string | null, users: string[] }} client */
 export const userLinks = ({ app, users }) =>
@@ -38,7 +42,8 @@ export const queue = ({ is_lagging, queued_bytes, queue_bytes_max }) =>
 export const age = ({ age_ms }) => length(Math.floor(age_ms / 1_000));
 
 /** The first channel of a connection, and the number of others. @param {Connection} connection */
-function subscriptions({ app, channels: [first, ...rest], channels_left_out }) {
+function subscriptions({ app, channels, channels_left_out }) {
+  const [first, ...rest] = channels.toSorted((a, b) => Number(a.name.startsWith("#")) - Number(b.name.startsWith("#")));
   const more = rest.length + channels_left_out;
   return first ? [channelLink(app, first.name), more > 0 && dim(` and ${count(more)} more`)] : "–";
 }

@@ -7,12 +7,17 @@ import { hasToken, keepToken, session } from "./server.js";
 
 export const mayReadContent = () => session.scopes.includes("content:read");
 
-/** @param {string} id of the field @param {string} scope */
-export function tokenForm(id, scope) {
+/** @param {string} token */
+function signIn(token) {
+  keepToken(token);
+  location.reload();
+}
+
+/** @param {string} id of the field @param {string} scope @param {(token: string) => unknown} submit */
+export function tokenForm(id, scope, submit = signIn) {
   const onsubmit = (/** @type {Event} */ event) => {
     event.preventDefault();
-    keepToken(/** @type {HTMLInputElement} */ (part(`#${id}`)).value.trim());
-    location.reload();
+    submit(/** @type {HTMLInputElement} */ (part(`#${id}`)).value.trim());
   };
   return h(
     "form.token",
@@ -34,10 +39,11 @@ const howToCreateToken = () => [
     "p",
     {},
     session.tokens
-      ? "Create such a token, sign out, and sign in with it:"
+      ? "Sign in with such a token. This creates one:"
       : "Create such a token, and start this process with --admin-token-file:",
   ),
   h("code", {}, "dunlin token admin --scope cluster:read,content:read --name NAME --file TOKEN_FILE"),
+  session.tokens && tokenForm("content-token", "content:read"),
 ];
 
 /** @param {string} subject in the singular */

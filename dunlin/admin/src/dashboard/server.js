@@ -13,6 +13,9 @@ export const session = { name: "", scopes: [""], tokens: false, mode: "", cluste
 /** Whether the process belongs to a cluster, and is no single server. */
 export const isCluster = () => ["node", "gateway"].includes(session.mode);
 
+/** Whether the page may act without a token. */
+export const isOpen = () => session.mode === "dev" && !session.tokens;
+
 /** An answer of Dunlin other than success. */
 export class Refused extends Error {
   /** @param {{ error: string, cause?: string, plan?: Plan }} body */
@@ -29,6 +32,17 @@ export class SignedOut extends Error {}
 
 /** Keeps a token until the tab is closed. @param {string} token */
 export const keepToken = (token) => sessionStorage.setItem(TOKEN, token);
+
+/** Signs in without loading the page again. An unknown token changes nothing. @param {string} token */
+export async function changeToken(token) {
+  const earlier = sessionStorage.getItem(TOKEN) ?? "";
+  keepToken(token);
+  await openSession().catch((error) => {
+    keepToken(earlier);
+    throw error;
+  });
+}
+
 export const hasToken = () => Boolean(sessionStorage.getItem(TOKEN));
 
 /**

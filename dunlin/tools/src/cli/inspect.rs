@@ -257,9 +257,8 @@ impl AdminTarget {
 
 fn print_shards(answer: &Shards, all: bool) -> String {
     let mut text = format!(
-        "cluster {}, map version {}, {} shards\n\n",
+        "cluster {}, {} shards\n\n",
         one_line(&answer.cluster),
-        answer.version,
         answer.shards.len()
     );
     let no_owner = ProcessRef {
@@ -267,14 +266,7 @@ fn print_shards(answer: &Shards, all: bool) -> String {
         incarnation: 0,
     };
     if all {
-        let mut table = Table::new(&[
-            "shard",
-            "node",
-            "incarnation",
-            "fence",
-            "standbys",
-            "moves to",
-        ]);
+        let mut table = Table::new(&["shard", "node", "standbys", "moves to"]);
         for shard in &answer.shards {
             let owner = shard.owner.as_ref().unwrap_or(&no_owner);
             let standbys = match &shard.standbys {
@@ -282,14 +274,7 @@ fn print_shards(answer: &Shards, all: bool) -> String {
                 None => "?".into(),
             };
             let moves_to = shard.moves_to.as_deref().unwrap_or_default();
-            table.row([
-                &shard.shard,
-                &owner.id,
-                &owner.incarnation,
-                &shard.fence,
-                &standbys,
-                &moves_to,
-            ]);
+            table.row([&shard.shard, &owner.id, &standbys, &moves_to]);
         }
         let _ = write!(text, "{table}");
         return text;
@@ -299,27 +284,13 @@ fn print_shards(answer: &Shards, all: bool) -> String {
         let owner = shard.owner.as_ref().unwrap_or(&no_owner);
         owned.entry(owner).or_default().push(shard);
     }
-    let mut table = Table::new(&[
-        "node",
-        "incarnation",
-        "shards",
-        "lowest fence",
-        "highest fence",
-        "without standby",
-        "to another owner",
-    ]);
+    let mut table = Table::new(&["node", "shards", "without standby", "to another owner"]);
     for (owner, shards) in owned {
-        let fences = shards.iter().map(|shard| shard.fence);
-        let lowest = fences.clone().min().unwrap_or_default();
-        let highest = fences.max().unwrap_or_default();
         let is_bare = |shard: &&&Shard| shard.standbys.as_ref().is_some_and(Vec::is_empty);
         let moves = |shard: &&&Shard| shard.moves_to.is_some();
         table.row([
             &owner.id,
-            &owner.incarnation,
             &shards.len(),
-            &lowest,
-            &highest,
             &shards.iter().filter(is_bare).count(),
             &shards.iter().filter(moves).count(),
         ]);
@@ -403,21 +374,9 @@ pub(super) fn yes_or_no(value: bool) -> &'static str {
 }
 
 fn print_gateways(answer: &Gateways) -> String {
-    let mut table = Table::new(&[
-        "gateway",
-        "incarnation",
-        "heard ms ago",
-        "map version",
-        "connections",
-    ]);
+    let mut table = Table::new(&["gateway", "heard ms ago", "connections"]);
     for gateway in &answer.gateways {
-        table.row([
-            &gateway.name,
-            &gateway.incarnation,
-            &gateway.heard_ms,
-            &gateway.map_version,
-            &gateway.connections,
-        ]);
+        table.row([&gateway.name, &gateway.heard_ms, &gateway.connections]);
     }
     table.to_string()
 }
@@ -511,8 +470,7 @@ fn print_channel(answer: &Channel) -> String {
         ("channel", answer.channel.clone()),
         ("app", answer.app.clone()),
         ("shard", answer.shard.to_string()),
-        ("owner", process(&answer.owner)),
-        ("fence", answer.fence.to_string()),
+        ("owner", answer.owner.id.clone()),
     ];
     if let Some(state) = &answer.state {
         lines.extend([
@@ -525,7 +483,6 @@ fn print_channel(answer: &Channel) -> String {
                     state.kept, state.earliest
                 ),
             ),
-            ("ack", state.ack.clone()),
         ]);
     } else {
         let none = "none: the channel has no subscribers and no history in this app; --app selects another";
@@ -538,20 +495,7 @@ fn print_channel(answer: &Channel) -> String {
             format!("{listed} listed, {counted} more counted"),
         ));
     }
-    let mut text = labelled(lines);
-    let followers = answer
-        .state
-        .as_ref()
-        .map(|state| state.followers.as_slice());
-    if let Some(followers @ [_, ..]) = followers {
-        let mut table = Table::new(&["gateway", "incarnation", "subscribers last reported"]);
-        for follower in followers {
-            let ProcessRef { id, incarnation } = &follower.gateway;
-            table.row([id, incarnation, &follower.subscribers]);
-        }
-        let _ = write!(text, "\n{table}");
-    }
-    text
+    labelled(lines)
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! What only a session knows, for the record and the traces that operators read.
 
 use proto::channel::ChannelName;
+use proto::outcome::CallerId;
 
 use super::{Action, Context};
 
@@ -9,6 +10,8 @@ use super::{Action, Context};
 pub enum Note {
     /// The name and the version of its library.
     Library(String),
+    /// The client has shown this token.
+    Token(CallerId),
     /// The client has sent something that is no request, and gets this message.
     Malformed(String),
     /// The client has asked for something that is accepted, but does not do what it probably expects.
@@ -23,6 +26,11 @@ impl Context<'_> {
     /// Passes a note to the worker.
     pub fn note(&mut self, note: Note) {
         self.act(Action::Note(note));
+    }
+
+    /// Notes a token before it is verified, so that status can tell one client from many.
+    pub fn note_token(&mut self, token: &str) {
+        self.note(Note::Token(CallerId::of(token)));
     }
 
     /// Notes what the client says about itself.

@@ -210,6 +210,8 @@ pub enum Count {
         operation: Operation,
         /// The result.
         outcome: Outcome,
+        /// Who it is, if the request was refused.
+        caller: Option<proto::outcome::Refused>,
         /// Whether status has counted enough refusals of this client.
         is_repeated: bool,
     },

@@ -119,12 +119,16 @@ pub(super) async fn connect(
         },
     };
     opened.unwrap_or_else(|problem| {
-        attempt.refuse(
-            Some(&app),
-            RefusalCause::of(problem.code),
-            problem.code.as_str(),
-            &problem.message,
-        );
+        // With the key, a proxy has removed the upgrade from a client's request.
+        let has_key = attempt
+            .request
+            .headers
+            .contains_key(axum::http::header::SEC_WEBSOCKET_KEY);
+        let cause = match problem.code {
+            ErrorCode::UpgradeRequired if !has_key => RefusalCause::NoClient,
+            code => RefusalCause::of(code),
+        };
+        attempt.refuse(Some(&app), cause, problem.code.as_str(), &problem.message);
         let mut response = problem.closing().into_response();
         allow_origin(
             response.headers_mut(),

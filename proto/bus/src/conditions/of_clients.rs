@@ -8,14 +8,15 @@ kinds! {
     REQUESTS_FAIL = Kind::new(
         "requests_fail",
         Impact::Outage,
+        Depth::Symptom,
         "Requests of clients or backends fail",
         "Look up the reason in docs/reference/errors.md.",
-    )
-    .depth(Depth::Symptom);
+    );
     /// Another gateway has room, but clients do not get there. The subject is empty.
     CLIENTS_STUCK = Kind::new(
         "clients_stuck",
         Impact::Risk,
+        Depth::Cause,
         "Clients wait at a full gateway",
         "Let the load balancer reach all gateways, without sticky sessions.",
     )
@@ -24,6 +25,7 @@ kinds! {
     REQUESTS_LIMITED = Kind::new(
         "requests_limited",
         Impact::Risk,
+        Depth::Cause,
         "Many requests exceed a limit",
         "Raise the limit, or find the caller that exceeds it.",
     );
@@ -31,15 +33,16 @@ kinds! {
     REQUESTS_ALL_REFUSED = Kind::new(
         "requests_all_refused",
         Impact::Outage,
+        Depth::Symptom,
         "All recent requests of one kind are refused",
         "`dunlin inspect errors` has the reasons. If they are about access, check the app's secrets, tokens, proxies and allowed_origins.",
-    )
-    .depth(Depth::Symptom);
+    );
     /// Many requests are wrong.
     REQUESTS_REFUSED = Kind::new(
         "requests_refused",
         Impact::Risk,
+        Depth::Cause,
         "Many requests are refused as wrong",
-        "For forbidden_origin, check allowed_origins. For signatures and tokens, check the key, the secret and the clock of the callers. For upgrade_pending, finish the upgrade. `dunlin inspect errors` has details.",
+        "`dunlin inspect errors` says for each reason what is wrong.",
     );
 }

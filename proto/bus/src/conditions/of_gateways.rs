@@ -1,12 +1,13 @@
 //! Conditions of gateways: their start, their port, their apps and their databases.
 
-use proto::condition::{Impact, Kind};
+use proto::condition::{Depth, Impact, Kind};
 
 kinds! {
     /// A starting gateway has found no node with a shard map.
     NO_SHARD_MAP = Kind::new(
         "no_shard_map",
         Impact::Outage,
+        Depth::Cause,
         "A gateway has not found its cluster",
         "Check that the nodes are ready, use the same NATS, and have the same setting `cluster`.",
     );
@@ -15,6 +16,7 @@ kinds! {
     WAITING_FOR_APPS = Kind::new(
         "waiting_for_apps",
         Impact::Risk,
+        Depth::Symptom,
         "A gateway is not ready, because it waits for its apps",
         "Check that the nodes have a leader, and that the table of apps can be read.",
     )
@@ -24,6 +26,7 @@ kinds! {
     KEYS_STALE = Kind::new(
         "keys_stale",
         Impact::Risk,
+        Depth::Cause,
         "The keys of an issuer cannot be fetched, so tokens with a new key are not accepted",
         "Check that the gateways reach `jwks_url`. The present keys stay in use for 24 hours.",
     )
@@ -34,6 +37,7 @@ kinds! {
     KEYS_MISSING = Kind::new(
         "keys_missing",
         Impact::Outage,
+        Depth::Cause,
         "The keys of an issuer cannot be fetched, so none of its tokens is accepted",
         "Check `jwks_url`, that the gateways reach it, and that it lists a key.",
     );
@@ -42,6 +46,7 @@ kinds! {
     STANDINGS_UNKNOWN = Kind::new(
         "standings_unknown",
         Impact::Outage,
+        Depth::Symptom,
         "A gateway cannot tell whether some users are revoked, so their clients receive nothing and their tokens get errors",
         "Check that the gateway reaches NATS, and that all shards are served. Only apps with `revocable_for_s` are affected.",
     )
@@ -51,6 +56,7 @@ kinds! {
     CHANNELS_BEHIND = Kind::new(
         "channels_behind",
         Impact::Outage,
+        Depth::Symptom,
         "Subscribers wait for publications that their gateway has missed",
         "Check the network between NATS and this gateway for losses and for its rate. The subscribers get the publications later, or a gap.",
     )
@@ -60,6 +66,7 @@ kinds! {
     STANDINGS_LOST = Kind::new(
         "standings_lost",
         Impact::Risk,
+        Depth::Cause,
         "Revocations or blocks were lost with the last copy of their shard, so those users have access again",
         "Repeat the revocations and blocks that are still needed.",
     );
@@ -68,6 +75,7 @@ kinds! {
     NODES_REPLACED = Kind::new(
         "nodes_replaced",
         Impact::Risk,
+        Depth::Cause,
         "The nodes were restored or founded again, so revocations, blocks, history and stored apps may be lost",
         "Repeat the revocations and blocks that are still needed, and check `dunlin apps list`.",
     );
@@ -76,6 +84,7 @@ kinds! {
     BACKEND_FAILS = Kind::new(
         "backend_fails",
         Impact::Risk,
+        Depth::Cause,
         "Requests to a proxy of an app fail, so its Centrifuge clients get errors",
         "Check the app's backend, and the proxy's `url`, `timeout_ms` and `requests_max`.",
     );
@@ -84,6 +93,7 @@ kinds! {
     FOREIGN_NODES = Kind::new(
         "foreign_nodes",
         Impact::Risk,
+        Depth::Cause,
         "A gateway receives messages from nodes that do not belong to its cluster",
         "If the nodes were founded again, the gateway starts again within a minute. Otherwise give one of the clusters another name.",
     )
@@ -93,6 +103,7 @@ kinds! {
     ACCEPT_FAILS = Kind::new(
         "accept_fails",
         Impact::Outage,
+        Depth::Cause,
         "A gateway cannot accept connections",
         "Raise the limit of open files with LimitNOFILE or `ulimit -Hn`, or add gateways.",
     )
@@ -103,6 +114,7 @@ kinds! {
     BUDGET_EXCEEDED = Kind::new(
         "gateway_memory_full",
         Impact::Risk,
+        Depth::Cause,
         "A gateway has closed its largest connections, for lack of memory",
         "If ordinary clients were closed, raise its memory limit or add gateways. `dunlin inspect largest` lists the connections with the most channels.",
     );
@@ -111,6 +123,7 @@ kinds! {
     LIST_EXCEEDED = Kind::new(
         "member_list_exceeded",
         Impact::Risk,
+        Depth::Cause,
         "A channel has more members than its list",
         "Further members are only counted: lists and webhooks leave them out. Set listed_max for the app, such as 500. A short list also makes joins cheap.",
     );
@@ -119,6 +132,7 @@ kinds! {
     FEW_OPEN_FILES = Kind::new(
         "few_open_files",
         Impact::Risk,
+        Depth::Cause,
         "The limit of open files is too low for connections_max",
         "Raise it with LimitNOFILE or `ulimit -Hn`, and restart the process.",
     );
@@ -127,6 +141,7 @@ kinds! {
     SEND_BUFFER_CUT = Kind::new(
         "send_buffer_cut",
         Impact::Risk,
+        Depth::Cause,
         "The kernel cuts send_buffer_bytes",
         "Raise net.core.wmem_max with sysctl, and restart the process.",
     );
@@ -135,6 +150,7 @@ kinds! {
     CLIENT_PORT_CERTIFICATE_INVALID = Kind::new(
         "client_port_certificate_invalid",
         Impact::Outage,
+        Depth::Cause,
         "Clients refuse the certificate of a gateway",
         "Replace the file, or correct the clock; no restart is needed.",
     )
@@ -144,6 +160,7 @@ kinds! {
     CLIENT_PORT_CERTIFICATE_REJECTED = Kind::new(
         "client_port_certificate_rejected",
         Impact::Risk,
+        Depth::Cause,
         "A renewed certificate of a gateway cannot be used",
         "Correct the files before the next restart, which would fail.",
     )
@@ -153,6 +170,7 @@ kinds! {
     ACME_CERTIFICATE_PENDING = Kind::new(
         "acme_certificate_pending",
         Impact::Outage,
+        Depth::Cause,
         "The server waits for a valid certificate",
         "Wait for the result of the order, and check the clock of this machine.",
     )
@@ -162,6 +180,7 @@ kinds! {
     ACME_CERTIFICATE_MISSING = Kind::new(
         "acme_certificate_missing",
         Impact::Outage,
+        Depth::Cause,
         "The server cannot get a certificate",
         "Remove the cause that the condition names. The server tries again by itself, and at once after a restart.",
     );
@@ -170,6 +189,7 @@ kinds! {
     ACME_RENEWAL_FAILS = Kind::new(
         "acme_renewal_fails",
         Impact::Risk,
+        Depth::Cause,
         "The server cannot renew its certificate",
         "Remove the cause before the certificate expires. The server tries again by itself.",
     );
@@ -178,6 +198,7 @@ kinds! {
     ACME_FILE_NOT_STORED = Kind::new(
         "acme_file_not_stored",
         Impact::Risk,
+        Depth::Cause,
         "The server cannot store its certificate or its account",
         "Make the folder writable, or free some space, before the next restart.",
     );
@@ -186,6 +207,7 @@ kinds! {
     NO_APPS = Kind::new(
         "no_apps",
         Impact::Risk,
+        Depth::Cause,
         "There are no apps yet",
         "Run `dunlin apps add` or `dunlin import`, set --app ID:KEY:SECRET, or add [[apps]] to the configuration file.",
     );
@@ -194,6 +216,7 @@ kinds! {
     APP_IGNORED = Kind::new(
         "app_ignored",
         Impact::Outage,
+        Depth::Cause,
         "Apps are not served",
         "Correct them at their source; `dunlin apps list` at a gateway names all.",
     );
@@ -202,6 +225,7 @@ kinds! {
     APP_OUTDATED = Kind::new(
         "app_outdated",
         Impact::Risk,
+        Depth::Cause,
         "Changes of apps are ignored",
         "Correct them at their source, because a new gateway would not serve them.",
     );
@@ -210,6 +234,7 @@ kinds! {
     APPS_DIFFER = Kind::new(
         "apps_differ",
         Impact::PossibleLoss,
+        Depth::Cause,
         "Gateways have different settings",
         "Give all gateways the same apps and namespaces; compare the output of `dunlin config gateway`.",
     )
@@ -219,6 +244,7 @@ kinds! {
     BARE_PATHS_CONTESTED = Kind::new(
         "bare_paths_contested",
         Impact::Risk,
+        Depth::Cause,
         "Several apps could have the paths without /app/KEY",
         "Set bare_paths = true for exactly one app, before the next start of a gateway.",
     );
@@ -227,6 +253,7 @@ kinds! {
     PATH_NOT_SERVED = Kind::new(
         "path_not_served",
         Impact::Risk,
+        Depth::Cause,
         "Centrifuge clients or backends use a path that is not served",
         "Change their address, or the setting that the cause names.",
     )
@@ -236,6 +263,7 @@ kinds! {
     APP_OVERRIDDEN = Kind::new(
         "app_overridden",
         Impact::Risk,
+        Depth::Cause,
         "Apps are in two sources",
         "Remove each of them from one source.",
     );
@@ -244,6 +272,7 @@ kinds! {
     APP_WEBHOOK_INVALID = Kind::new(
         "app_webhook_invalid",
         Impact::PossibleLoss,
+        Depth::Cause,
         "Apps are served without a webhook that is not valid",
         "Correct the column `webhooks` in the table of apps.",
     );
@@ -252,6 +281,7 @@ kinds! {
     APPS_TABLE_NEVER_READ = Kind::new(
         "apps_table_never_read",
         Impact::Outage,
+        Depth::Cause,
         "The table of apps cannot be read, so its apps are not served",
         "Check the database, and the settings apps_database and apps_table.",
     );
@@ -260,6 +290,7 @@ kinds! {
     APPS_TABLE_AWAY = Kind::new(
         "apps_table_away",
         Impact::Risk,
+        Depth::Cause,
         "The table of apps cannot be read, so its apps stay as they are",
         "Check the database before a gateway restarts.",
     );
@@ -268,6 +299,7 @@ kinds! {
     WEBHOOKS_NOT_IN_FORCE = Kind::new(
         "webhooks_not_in_force",
         Impact::PossibleLoss,
+        Depth::Symptom,
         "Apps wait for their webhooks",
         "Check that the nodes have a leader, and read its conditions.",
     )
@@ -277,6 +309,7 @@ kinds! {
     WEBHOOKS_NOT_STORED = Kind::new(
         "webhooks_not_stored",
         Impact::Risk,
+        Depth::Cause,
         "The cluster refuses the webhooks of apps",
         "Remove apps or webhooks that are not needed.",
     );
@@ -285,6 +318,7 @@ kinds! {
     POSTGRES_FAILS = Kind::new(
         "postgres_fails",
         Impact::Outage,
+        Depth::Cause,
         "Queries to PostgreSQL fail",
         "Check the database; until it answers, new clients get 500 and public statuses are withheld.",
     )
@@ -294,6 +328,7 @@ kinds! {
     TOKENS_UNCHECKED = Kind::new(
         "tokens_unchecked",
         Impact::Risk,
+        Depth::Cause,
         "The tokens of Mastodon's open connections cannot be checked",
         "Check that PostgreSQL answers, and that no table is locked.",
     );

@@ -7,6 +7,7 @@ kinds! {
     LOG_UNWRITABLE = Kind::new(
         "log_unwritable",
         Impact::Outage,
+        Depth::Cause,
         "A disk is full or fails",
         "Free space on the disk, or replace it.",
     )
@@ -15,6 +16,7 @@ kinds! {
     LOG_HANGS = Kind::new(
         "log_hangs",
         Impact::Outage,
+        Depth::Cause,
         "The disk of durable channels hangs",
         "Check the disk. In a cluster, stop the node if the disk does not recover.",
     );
@@ -22,6 +24,7 @@ kinds! {
     LOG_INCOMPLETE = Kind::new(
         "log_incomplete",
         Impact::Risk,
+        Depth::Cause,
         "A crash would lose or repeat webhook jobs",
         "Free space on the disk, or find out why it is slow.",
     )
@@ -30,6 +33,7 @@ kinds! {
     LOG_TRUNCATED = Kind::new(
         "log_truncated",
         Impact::PossibleLoss,
+        Depth::Cause,
         "A log has lost acknowledged data",
         "Check the disk, unless the log was removed on purpose. What no standby had is gone.",
     );
@@ -37,6 +41,7 @@ kinds! {
     LOG_NOT_COMPACTED = Kind::new(
         "log_not_compacted",
         Impact::Risk,
+        Depth::Cause,
         "The log cannot be compacted, so it keeps growing",
         "Check the free space and the permissions of the folder.",
     );
@@ -44,6 +49,7 @@ kinds! {
     DATA_FILE_UNWRITABLE = Kind::new(
         "data_file_unwritable",
         Impact::Risk,
+        Depth::Cause,
         "A file in the data directory cannot be written",
         "Check the free space and the permissions of the directory.",
     );
@@ -51,6 +57,7 @@ kinds! {
     DATA_MISSING = Kind::new(
         "data_missing",
         Impact::PossibleLoss,
+        Depth::Cause,
         "The data directory was deleted or replaced, so what is stored is lost with the process",
         "If the files were moved, move them back. Otherwise empty the directory and restart: a node gets its shards from the other nodes, and a single server begins without history.",
     );
@@ -58,6 +65,7 @@ kinds! {
     DISK_HANGS = Kind::new(
         "disk_hangs",
         Impact::Risk,
+        Depth::Cause,
         "The disk of a node hangs",
         "Check the disk, and stop the node if it does not recover.",
     );
@@ -65,6 +73,7 @@ kinds! {
     DISK_STALLED = Kind::new(
         "disk_stalled",
         Impact::Risk,
+        Depth::Cause,
         "A node gets no shards, because its disk is slow or full",
         "Free space on the disk, or find out what else writes to it.",
     );
@@ -72,6 +81,7 @@ kinds! {
     NODE_STALLED = Kind::new(
         "node_stalled",
         Impact::Risk,
+        Depth::Cause,
         "A node is too slow, so it gets no shards",
         "Check its CPU, and the network between it and the other nodes.",
     );
@@ -79,6 +89,7 @@ kinds! {
     NODE_KEEPS_FAILING = Kind::new(
         "node_keeps_failing",
         Impact::Risk,
+        Depth::Cause,
         "A node fails again and again",
         "Find the cause in its log or that of its supervisor; if it keeps running, check its network.",
     );
@@ -86,6 +97,7 @@ kinds! {
     SERVER_CRASHED = Kind::new(
         "server_crashed",
         Impact::Risk,
+        Depth::Cause,
         "The server runs again after an unplanned stop",
         "Find the cause in its log, or that of its supervisor.",
     );
@@ -93,15 +105,16 @@ kinds! {
     STANDBY_SLOW = Kind::new(
         "standby_slow",
         Impact::Risk,
+        Depth::Symptom,
         "A node answers too late to be a standby",
         "Check the network between the nodes, and their CPU.",
     )
-    .depth(Depth::Symptom)
     .grace_s(3);
     /// Records wait for so long that owners refuse publishes. The subject is the standby.
     STANDBY_OVERLOADED = Kind::new(
         "standby_overloaded",
         Impact::Outage,
+        Depth::Cause,
         "Publishes are refused, because a standby does not keep up",
         "Publish less, add nodes or CPU, or check the bandwidth between the nodes.",
     );
@@ -109,6 +122,7 @@ kinds! {
     DURABILITY_IGNORED = Kind::new(
         "durability_ignored",
         Impact::Risk,
+        Depth::Cause,
         "Channels are not durable",
         "Use `dunlin server`, or remove the setting.",
     );
@@ -117,6 +131,7 @@ kinds! {
     MEMORY_FULL = Kind::new(
         "memory_full",
         Impact::Outage,
+        Depth::Cause,
         "A node refuses requests for lack of memory",
         "Raise --memory-budget or add nodes.",
     )
@@ -125,6 +140,7 @@ kinds! {
     MEMORY_FULL_FOR_CLIENTS = Kind::new(
         "memory_full_for_clients",
         Impact::Outage,
+        Depth::Cause,
         "A node refuses new channels, members and messages of clients, for lack of memory",
         "`dunlin inspect largest` lists the connections with the most channels. End them, or raise --memory-budget. Channels to which clients have published stay for history_age_s. Backends still publish.",
     );
@@ -132,6 +148,7 @@ kinds! {
     MEMORY_FULL_FOR_KEYS = Kind::new(
         "memory_full_for_keys",
         Impact::Outage,
+        Depth::Cause,
         "A node refuses publishes with new idempotency keys, for lack of memory",
         "Raise --memory-budget or add nodes. A broadcast has a key for each of its channels. Publishes without a key still work.",
     );
@@ -139,6 +156,7 @@ kinds! {
     DURABLE_EVICTING = Kind::new(
         "durable_history_evicting",
         Impact::PossibleLoss,
+        Depth::Cause,
         "Durable history is shorter than configured",
         "Raise --memory-budget or add nodes, or keep less history. Namespaces with ack = \"disk\" keep theirs, and refuse publishes instead.",
     );
@@ -146,6 +164,7 @@ kinds! {
     MEMORY_EVICTING = Kind::new(
         "memory_evicting",
         Impact::PossibleLoss,
+        Depth::Cause,
         "History is shorter than configured",
         "Raise --memory-budget or add nodes, or keep less history.",
     )
@@ -155,16 +174,17 @@ kinds! {
     BUS_DOWN = Kind::new(
         "nats_down",
         Impact::Outage,
+        Depth::Root,
         "NATS is down",
         "Check the NATS servers, and the network between them and the nodes.",
     )
     .alert("DunlinBusDown")
-    .depth(Depth::Root)
     .grace_s(2);
     /// The subject is the node. Every node raises it.
     NODE_OFF_BUS = Kind::new(
         "node_off_bus",
         Impact::Risk,
+        Depth::Cause,
         "A node is off the bus",
         "Check its connection to NATS, and the routes between the NATS servers.",
     )
@@ -173,6 +193,7 @@ kinds! {
     VOTERS_CONCENTRATED = Kind::new(
         "voters_concentrated",
         Impact::Risk,
+        Depth::Cause,
         "The loss of one zone or machine stops the cluster",
         "Add a node or a witness in a third place, and give each node its --zone.",
     )
@@ -181,23 +202,26 @@ kinds! {
     TWO_NODES = Kind::new(
         "two_nodes",
         Impact::Risk,
+        Depth::Cause,
         "The cluster has two nodes and no witness",
         "Add a third node, for example with --witness.",
     )
     .grace_s(600);
-    /// This node has lost its leader. The other nodes may have one.
+    /// This node has lost its leader. The other nodes may have one. An election fits into the grace.
     LEADER_UNKNOWN = Kind::new(
         "leader_unknown",
         Impact::Risk,
+        Depth::Symptom,
         "A node knows no leader",
         "A majority of the voters must run and reach each other.",
     )
-    .depth(Depth::Symptom)
+    .grace_s(5)
     .alert("DunlinNotReady");
     /// The start of this node does not end.
     NODE_NOT_REGISTERED = Kind::new(
         "node_not_registered",
         Impact::Risk,
+        Depth::Cause,
         "A node has not joined its cluster",
         "Check --join, --bootstrap-expect, and that the nodes reach each other over UDP.",
     )
@@ -207,6 +231,7 @@ kinds! {
     STANDINGS_AT_RISK = Kind::new(
         "standings_may_be_lost",
         Impact::Risk,
+        Depth::Cause,
         "Revocations and blocks may be lost",
         "Repeat the revocations and blocks that are still needed.",
     );
@@ -214,6 +239,7 @@ kinds! {
     PEER_REJECTED = Kind::new(
         "peer_rejected",
         Impact::Risk,
+        Depth::Cause,
         "Nodes reject each other",
         "Compare the certificates and the cluster names of both nodes.",
     )
@@ -222,6 +248,7 @@ kinds! {
     STRANGERS = Kind::new(
         "strangers_at_node",
         Impact::Risk,
+        Depth::Cause,
         "Two clusters have the same name on one NATS",
         "If the nodes were founded again, this ends within a minute. Otherwise set another `cluster` name for one of them.",
     )
@@ -230,6 +257,7 @@ kinds! {
     NAMESPACES_DIFFER = Kind::new(
         "namespaces_differ",
         Impact::Risk,
+        Depth::Cause,
         "Nodes have different namespaces",
         "Compare the output of `dunlin config node` on all nodes.",
     )
@@ -239,25 +267,26 @@ kinds! {
     STANDBY_LATE = Kind::new(
         "standby_late",
         Impact::Risk,
+        Depth::Symptom,
         "Shards do not get their standby",
         "Check the disk and the memory of the standby, and the network between the nodes.",
     )
     .alert("DunlinNoStandby")
-    .depth(Depth::Symptom)
     .grace_s(20);
     /// The subject is what they wait for. It is no outage by itself, because a node that is cut off
     /// does not learn that others serve its shards.
     REQUESTS_BLOCKED = Kind::new(
         "requests_blocked",
         Impact::Risk,
+        Depth::Symptom,
         "Requests wait at a node",
         "`dunlin inspect nodes` shows which nodes are down or stalled.",
-    )
-    .depth(Depth::Symptom);
+    );
     /// The subject is the directory of the certificates.
     NODE_CERTIFICATE_EXPIRES = Kind::new(
         "node_certificate_expires",
         Impact::Risk,
+        Depth::Cause,
         "The certificate of a node expires",
         "Renew it, because new connections between nodes fail without it.",
     )
@@ -266,6 +295,7 @@ kinds! {
     NODE_CERTIFICATE_REJECTED = Kind::new(
         "node_certificate_rejected",
         Impact::Risk,
+        Depth::Cause,
         "The new certificates of a node cannot be used",
         "Correct the files before the node restarts.",
     )
@@ -274,6 +304,7 @@ kinds! {
     UPGRADE_PENDING = Kind::new(
         "upgrade_pending",
         Impact::Risk,
+        Depth::Cause,
         "An upgrade is not finished",
         "When all processes run this version, run `dunlin upgrade --finish`.",
     )
@@ -283,6 +314,7 @@ kinds! {
     WEBHOOK_FAILS = Kind::new(
         "webhook_fails",
         Impact::Risk,
+        Depth::Cause,
         "A webhook endpoint fails",
         "Repair the endpoint; its jobs are retried, and `dunlin jobs list` shows them.",
     )
@@ -291,6 +323,7 @@ kinds! {
     JOBS_FAILED = Kind::new(
         "webhook_jobs_failed",
         Impact::Loss,
+        Depth::Cause,
         "Webhook jobs have failed for good",
         "Retry or delete them; `dunlin jobs --state failed` shows them.",
     )
@@ -299,6 +332,7 @@ kinds! {
     JOBS_DROPPED = Kind::new(
         "webhook_jobs_dropped",
         Impact::Loss,
+        Depth::Cause,
         "Webhook jobs were dropped and are lost",
         "Repair the endpoint or make it faster; dropped jobs cannot be retried.",
     )
@@ -308,6 +342,7 @@ kinds! {
     REDIS_NOT_CONFIGURED = Kind::new(
         "redis_not_configured",
         Impact::Outage,
+        Depth::Cause,
         "Clients of Mastodon get no events from a node",
         "Start the node with --mastodon.",
     );
@@ -315,6 +350,7 @@ kinds! {
     REDIS_DOWN = Kind::new(
         "redis_down",
         Impact::Outage,
+        Depth::Cause,
         "A node has no connection to Redis",
         "Check Redis and the variables REDIS_*; what Mastodon publishes is lost until then.",
     )
@@ -323,6 +359,7 @@ kinds! {
     REDIS_DOWN_WITHOUT_SHARDS = Kind::new(
         "redis_down_without_shards",
         Impact::Risk,
+        Depth::Cause,
         "A node without shards has no connection to Redis",
         "Check Redis and the variables REDIS_* before the node gets shards.",
     )
@@ -331,6 +368,7 @@ kinds! {
     REDIS_STALLED = Kind::new(
         "redis_stalled",
         Impact::Outage,
+        Depth::Cause,
         "Redis is stalled",
         "Check the CPU and the slow log of Redis.",
     )
@@ -339,6 +377,7 @@ kinds! {
     SENTINEL_FAILS = Kind::new(
         "redis_sentinel_fails",
         Impact::Risk,
+        Depth::Cause,
         "A sentinel does not name the master of Redis",
         "Start the sentinel, or correct the variables REDIS_SENTINEL*.",
     )
@@ -347,6 +386,7 @@ kinds! {
     REDIS_SETTINGS = Kind::new(
         "redis_settings",
         Impact::Risk,
+        Depth::Cause,
         "Settings for Redis have no effect or are unsafe",
         "Correct the variables REDIS_*, and restart.",
     );
@@ -354,6 +394,7 @@ kinds! {
     EVENTS_DROPPED = Kind::new(
         "mastodon_events_dropped",
         Impact::Loss,
+        Depth::Cause,
         "Events of Mastodon were dropped",
         "For `overflow`, raise --memory-budget or add nodes; otherwise the log names the channel.",
     );
@@ -361,6 +402,7 @@ kinds! {
     EVENTS_MISSED = Kind::new(
         "mastodon_events_missed",
         Impact::PossibleLoss,
+        Depth::Cause,
         "Events of Mastodon may be lost",
         "If this repeats, read the log of Redis and the events of the cluster.",
     );

@@ -7,14 +7,15 @@ kinds! {
     PROBES_FAIL = Kind::new(
         "probes_fail",
         Impact::Outage,
+        Depth::Symptom,
         "Probes do not come back from a node",
         "Check that the node runs, that it and the gateway reach NATS, and that its disk works.",
-    )
-    .depth(Depth::Symptom);
+    );
     /// The probes to an owner take much longer than those to another one. The subject is the node.
     PROBES_SLOW = Kind::new(
         "probes_slow",
         Impact::Risk,
+        Depth::Cause,
         "A node answers slowly",
         "Check its way to NATS, its CPU and its disk.",
     )

@@ -1,12 +1,13 @@
 //! Conditions of what any process depends on: the bus, files, certificates and the machine.
 
-use proto::condition::{Impact, Kind};
+use proto::condition::{Depth, Impact, Kind};
 
 kinds! {
     /// The subject is the key and its entry.
     NAMESPACE_IGNORED = Kind::new(
         "namespace_ignored",
         Impact::Risk,
+        Depth::Cause,
         "Settings in [[namespaces]] have no effect",
         "Do what the cause says. The nodes' file needs every entry, with narrow patterns before wide ones.",
     )
@@ -16,6 +17,7 @@ kinds! {
     BUS_AWAY = Kind::new(
         "bus_away",
         Impact::Outage,
+        Depth::Cause,
         "A process has lost NATS",
         "Check that nats-server runs, and compare its configuration with the setting `bus`.",
     )
@@ -26,6 +28,7 @@ kinds! {
     BUS_PERMISSION_REFUSED = Kind::new(
         "bus_permission_refused",
         Impact::Outage,
+        Depth::Cause,
         "NATS refuses permissions that a process needs",
         "Grant them as in docs/operating/bus.md, and reload nats-server.",
     )
@@ -35,6 +38,7 @@ kinds! {
     BUS_PERMISSION_MISSING = Kind::new(
         "bus_permission_missing",
         Impact::Risk,
+        Depth::Cause,
         "NATS refuses a permission that a process should have",
         "Grant it as in docs/operating/bus.md, and reload nats-server.",
     )
@@ -44,6 +48,7 @@ kinds! {
     BUS_PAYLOAD_SMALL = Kind::new(
         "bus_payload_small",
         Impact::Risk,
+        Depth::Cause,
         "NATS accepts only small messages",
         "Set max_payload of nats-server, and of the account, to 1MB, its default.",
     );
@@ -52,6 +57,7 @@ kinds! {
     BUS_OVERRUN = Kind::new(
         "bus_overrun",
         Impact::Risk,
+        Depth::Cause,
         "A process is too slow for its messages",
         "Give it more CPU, or add processes.",
     )
@@ -62,6 +68,7 @@ kinds! {
     RUNTIME_LAG = Kind::new(
         "runtime_lag",
         Impact::Risk,
+        Depth::Cause,
         "A process is short of CPU",
         "Raise its CPU limit, find what else uses the CPU, or add processes.",
     )
@@ -72,6 +79,7 @@ kinds! {
     BUS_SPLIT = Kind::new(
         "bus_split",
         Impact::Risk,
+        Depth::Cause,
         "A route between NATS servers was missing",
         "Check the routes between the servers: port 6222, and the route passwords.",
     );
@@ -80,6 +88,7 @@ kinds! {
     BEATS_MISSING = Kind::new(
         "beats_missing",
         Impact::Risk,
+        Depth::Symptom,
         "The beats of nodes do not arrive",
         "If these nodes run, check the routes between the NATS servers, and list all servers in the setting `bus`.",
     )
@@ -89,6 +98,7 @@ kinds! {
     OUTPUT_STALLED = Kind::new(
         "output_stalled",
         Impact::Risk,
+        Depth::Cause,
         "The log of a process is not read in time, so its lines wait or are dropped",
         "Check what reads its stderr: journald, the log driver of the container, or a collector.",
     );
@@ -97,6 +107,7 @@ kinds! {
     CERTIFICATE_EXPIRES_SOON = Kind::new(
         "certificate_expires_soon",
         Impact::Risk,
+        Depth::Cause,
         "A certificate has to be renewed",
         "Replace the file; no restart is needed.",
     )
@@ -106,6 +117,7 @@ kinds! {
     OUTGOING_FILE_REJECTED = Kind::new(
         "outgoing_file_rejected",
         Impact::Risk,
+        Depth::Cause,
         "A file for outgoing connections cannot be used",
         "Correct the file; no restart is needed.",
     );
@@ -114,6 +126,7 @@ kinds! {
     CONFIG_REJECTED = Kind::new(
         "config_rejected",
         Impact::Risk,
+        Depth::Cause,
         "A changed configuration file is not valid",
         "Correct the file before the next restart, which would fail.",
     )
@@ -123,6 +136,7 @@ kinds! {
     RESTART_NEEDED = Kind::new(
         "restart_needed",
         Impact::Risk,
+        Depth::Cause,
         "Changed settings are not in force",
         "Restart the process, or undo the change.",
     );
@@ -131,6 +145,7 @@ kinds! {
     TOKEN_FILE_REJECTED = Kind::new(
         "token_file_rejected",
         Impact::Risk,
+        Depth::Cause,
         "A changed file of admin tokens is not valid",
         "Correct the file before the next restart, which would fail.",
     );
@@ -139,6 +154,7 @@ kinds! {
     FILE_NOT_PRIVATE = Kind::new(
         "file_not_private",
         Impact::Risk,
+        Depth::Cause,
         "All users of the machine can read stored data",
         "Run `chmod go=` on it, and restart the process.",
     );
@@ -147,6 +163,7 @@ kinds! {
     EVENTS_NOT_STORED = Kind::new(
         "events_not_stored",
         Impact::Risk,
+        Depth::Cause,
         "The events of the dashboard are not stored",
         "Check the free space and the permissions of the data directory.",
     );
@@ -155,6 +172,7 @@ kinds! {
     MEMORY_BUDGET_TOO_HIGH = Kind::new(
         "memory_budget_too_high",
         Impact::Risk,
+        Depth::Cause,
         "The memory budget is above the memory limit",
         "Lower memory_budget, or leave it out.",
     );
@@ -163,6 +181,7 @@ kinds! {
     MEMORY_LIMIT_LOWERED = Kind::new(
         "memory_limit_lowered",
         Impact::Risk,
+        Depth::Cause,
         "The memory limit of a process was lowered while it ran",
         "Restart the process, so that its budget and its limits fit, or raise the limit again.",
     );
@@ -171,6 +190,7 @@ kinds! {
     MEMORY_NEAR_LIMIT = Kind::new(
         "memory_near_limit",
         Impact::Risk,
+        Depth::Cause,
         "A process is close to its memory limit",
         "Raise the limit, or add processes, before the kernel kills this one.",
     )

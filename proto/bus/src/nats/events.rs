@@ -54,8 +54,14 @@ impl Events {
                     .change(|permissions| permissions.connected(Instant::now()));
                 self.reporter.connected();
             }
-            Event::Disconnected => self.reporter.disconnected(),
-            Event::LameDuckMode => self.reporter.leaving(),
+            Event::Disconnected => {
+                self.counters.is_leaving.store(false, Ordering::Relaxed);
+                self.reporter.disconnected();
+            }
+            Event::LameDuckMode => {
+                self.counters.is_leaving.store(true, Ordering::Relaxed);
+                self.reporter.leaving();
+            }
             Event::SlowConsumer(_) => {
                 // A lower bound: under a flood of messages the library drops some events.
                 self.counters.dropped.fetch_add(1, Ordering::Relaxed);

@@ -220,6 +220,32 @@ fn a_dropped_refusal_is_not_taken_for_a_missing_subscription() {
 }
 
 #[test]
+fn no_page_is_blamed_for_a_sleeping_phone_or_a_stream_without_a_token() {
+    let silent = |at| {
+        case(
+            None,
+            vec![event(Kind::Close, "pong_missing", at, span(0, 9, 9))],
+        )
+        .explain()
+    };
+    assert!(silent(AT + 60_000).sentence.contains("stopped answering"));
+    assert_eq!(
+        [AT + 60_000, AT + 600_000].map(|at| silent(at).verdict),
+        [Unknown, Written]
+    );
+    let mut beside = case(Some(vec![]), vec![]);
+    beside.survey.replies[0].1.unidentified = vec![Connection {
+        channels: span(0, 9, 9),
+        ..Connection::default()
+    }];
+    let sentence = beside.explain().sentence;
+    assert!(
+        sentence.starts_with("Written to a connection without a known user"),
+        "{sentence}"
+    );
+}
+
+#[test]
 fn a_filter_or_another_epoch_proves_no_write() {
     let changes: [fn(&mut Subscription); 2] = [
         |subscription| subscription.is_filtered = true,

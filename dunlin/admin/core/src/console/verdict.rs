@@ -204,6 +204,9 @@ impl Case {
                 .iter()
                 .filter_map(|span| self.judge_span(span, target)),
         );
+        outcomes
+            .iter_mut()
+            .for_each(|outcome| self.doubt_write(outcome, target));
         outcomes.extend(target.at.into_iter().flat_map(|at| self.refusals(at)));
         let with = |verdict| outcomes.iter().find(|one| one.finding.verdict == verdict);
         if let Some(written) = with(Verdict::Written).map(|one| one.finding.clone()) {
@@ -222,9 +225,12 @@ impl Case {
         let finding = latest
             .map(|outcome| outcome.finding)
             .or_else(|| Some(self.judge_presence(target.at?)));
-        let is_absent = |found: &Finding| found.verdict == Verdict::NotConnected && !has_own_cause;
+        let is_absent = |found: &Finding| {
+            found.verdict == Verdict::NotSubscribed
+                || found.verdict == Verdict::NotConnected && !has_own_cause
+        };
         if finding.as_ref().is_none_or(is_absent)
-            && let Some(unidentified) = self.judge_unidentified(target)
+            && let Some(unidentified) = self.judge_unidentified(target, finding.as_ref())
         {
             let doubt = target
                 .at
@@ -258,6 +264,21 @@ impl Case {
             }
             Some(doubt) => Verdict::Unknown.because(doubt),
             None => finding,
+        }
+    }
+
+    /// A socket takes a message also if its client is asleep.
+    fn doubt_write(&self, outcome: &mut Outcome, target: &Target) {
+        let fell_silent = |end: &Event| {
+            end.reason.as_deref() == Some("pong_missing")
+                && end.connection.map(|id| id.to_string()) == outcome.connection
+                && target.at.is_none_or(|at| end.at < at + RECENT_MS)
+        };
+        if outcome.finding.verdict == Verdict::Written && self.events().any(fell_silent) {
+            outcome.finding = Verdict::Unknown.because(format!(
+                "{}, but the client then stopped answering (pong_missing); if it has not read the message, it gets it only by resuming",
+                outcome.finding.reason
+            ));
         }
     }
 
@@ -299,14 +320,17 @@ impl Case {
     }
 
     /// The answer if the user may have had a connection that did not name it, as with a signed channel.
-    fn judge_unidentified(&self, target: &Target) -> Option<Finding> {
+    fn judge_unidentified(&self, target: &Target, own: Option<&Finding>) -> Option<Finding> {
         let Subject::User(_, user) = &self.subject else {
             return None;
         };
         let reached = self.reached_unidentified(target);
-        let away = format!(
-            "no recorded connection of that time had a sign-in, a token or a membership of user {user}"
-        );
+        let away = match own.filter(|own| own.verdict == Verdict::NotSubscribed) {
+            Some(own) => own.reason.clone(),
+            None => format!(
+                "no recorded connection of that time had a sign-in, a token or a membership of user {user}"
+            ),
+        };
         if let Some(written) = reached
             .iter()
             .find(|one| one.finding.verdict == Verdict::Written)

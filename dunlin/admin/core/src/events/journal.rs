@@ -3,15 +3,16 @@
 
 mod recall;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use proto::id::{NodeId, NodeRef};
-use proto::inspection::{EventInfo, EventKind};
+use proto::id::{GatewayRef, NodeId, NodeRef};
+use proto::inspection::{EventInfo, EventKind, GatewayInfo};
 use proto::time::UnixTime;
 
 pub use self::recall::Absence;
-use crate::wire::entry::{Entry, EventDetails, TAKEOVERS};
+use crate::wire::entry::{Entry, EventDetails, GatewayEvent, TAKEOVERS};
+use crate::wire::messages::GatewayNotice;
 
 /// Most entries. The oldest are dropped.
 pub const ENTRIES_MAX: usize = 1_000;
@@ -35,8 +36,10 @@ impl Journal {
     /// Adds an entry at the place of its time, unless it is there.
     pub fn add(&mut self, entry: Entry) {
         // Each node notices the same start or end at another time.
-        let is_once = entry.is(EventKind::Started) || entry.of_gateway().is_some();
-        let is_same = |other: &Entry| other.what == entry.what && (other.at == entry.at || is_once);
+        let is_same = |other: &Entry| match (&entry.what, &other.what) {
+            (EventDetails::Gateway { .. }, _) => entry.without_clients() == other.without_clients(),
+            (one, two) => one == two && (other.at == entry.at || entry.is(EventKind::Started)),
+        };
         if !self.0.iter().any(is_same) {
             debug_assert!(
                 self.0.is_sorted_by_key(|entry| entry.at),
@@ -44,7 +47,89 @@ impl Journal {
             );
             let place = self.0.partition_point(|other| other.at <= entry.at);
             self.0.insert(place, entry);
-            self.0.drain(..self.0.len().saturating_sub(ENTRIES_MAX));
+            if self.0.len() > ENTRIES_MAX {
+                let kept = BTreeSet::from_iter(self.running_gateways());
+                self.0.remove(
+                    (0..ENTRIES_MAX / 2)
+                        .find(|place| !kept.contains(place))
+                        .unwrap_or(0),
+                );
+            }
+        }
+    }
+
+    /// The places of the last entries of the gateways that have not ended.
+    fn running_gateways(&self) -> Vec<usize> {
+        let of_gateways =
+            self.0
+                .iter()
+                .enumerate()
+                .filter_map(|(place, entry)| match &entry.what {
+                    EventDetails::Gateway {
+                        event: GatewayEvent::Started | GatewayEvent::Returned,
+                        gateway,
+                        ..
+                    } => Some((&gateway.id, Some(place))),
+                    EventDetails::Gateway {
+                        gateway: GatewayRef { id, .. },
+                        ..
+                    }
+                    | EventDetails::GatewayGone(id) => Some((id, None)),
+                    _ => None,
+                });
+        BTreeMap::from_iter(of_gateways)
+            .into_values()
+            .flatten()
+            .collect()
+    }
+
+    /// Keeps the clients of a running gateway in its last entry, where they survive a restart of this node. If
+    /// that entry is a failure, the first notice since the restart ends it. Returns whether anything has changed.
+    pub fn update_gateway(&mut self, at: UnixTime, notice: &GatewayNotice, is_first: bool) -> bool {
+        let is_its = |entry: &&mut Entry| {
+            entry
+                .of_gateway()
+                .is_some_and(|(_, its, _)| *its == notice.gateway)
+        };
+        let Some(EventDetails::Gateway { event, clients, .. }) =
+            self.0.iter_mut().rfind(is_its).map(|entry| &mut entry.what)
+        else {
+            return false;
+        };
+        match event {
+            GatewayEvent::Started | GatewayEvent::Returned
+                if clients.all.abs_diff(notice.clients.all) > clients.all / 10 =>
+            {
+                *clients = notice.clients
+            }
+            GatewayEvent::Failed if is_first => self.add(Entry {
+                at,
+                what: notice.event(GatewayEvent::Returned),
+            }),
+            _ => return false,
+        }
+        true
+    }
+
+    /// Records the failure of the gateways that had clients, and that a restarted node does not hear.
+    pub fn record_vanished(&mut self, at: UnixTime, heard: &[GatewayInfo]) {
+        for mut entry in Vec::from_iter(
+            self.running_gateways()
+                .into_iter()
+                .map(|place| self.0[place].clone()),
+        ) {
+            if let EventDetails::Gateway {
+                gateway,
+                event,
+                clients,
+                ..
+            } = &mut entry.what
+                && clients.all > 0
+                && heard.iter().all(|info| info.name != gateway.id)
+            {
+                *event = GatewayEvent::Failed;
+                self.add(Entry { at, ..entry });
+            }
         }
     }
 
@@ -180,7 +265,17 @@ impl Recorder {
     ) -> bool {
         let mut news = seen.gateways_gone;
         if let Some((leader, had_bus)) = self.last.replace((seen.leader.clone(), seen.has_bus)) {
-            if leader != seen.leader {
+            // The election after a leader's clean stop is no failure.
+            let is_its = |event: &&EventInfo| {
+                matches!(event.kind, EventKind::Started | EventKind::Drains)
+                    && leader.as_ref().map(NodeId::as_str) == Some(Entry::from(*event).subject())
+            };
+            let has_stopped = seen
+                .events
+                .iter()
+                .rfind(is_its)
+                .is_some_and(|event| event.kind == EventKind::Drains);
+            if leader != seen.leader && !(has_stopped && seen.leader.is_none()) {
                 news.push(EventDetails::Leader(seen.leader));
             }
             if had_bus != seen.has_bus {

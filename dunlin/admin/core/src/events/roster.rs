@@ -15,15 +15,6 @@ const GATEWAYS_MAX: usize = 4_096;
 #[derive(Debug, Default)]
 pub struct Roster(BTreeMap<GatewayId, (GatewayNotice, bool)>);
 
-fn event(notice: &GatewayNotice, event: GatewayEvent) -> EventDetails {
-    EventDetails::Gateway {
-        gateway: notice.gateway.clone(),
-        rebirths: notice.rebirths,
-        event,
-        clients: notice.clients,
-    }
-}
-
 impl Roster {
     /// Takes a notice, and returns what has happened.
     pub fn receive(&mut self, notice: GatewayNotice) -> Vec<EventDetails> {
@@ -35,17 +26,17 @@ impl Roster {
                     return news;
                 }
                 if *has_ended {
-                    news.push(event(&notice, GatewayEvent::Returned));
+                    news.push(notice.event(GatewayEvent::Returned));
                 }
             }
             other => {
                 // It was started again before the cluster could notice its silence.
                 let replaced = other.filter(|(_, has_ended)| !has_ended);
-                news.extend(replaced.map(|(last, _)| event(last, GatewayEvent::Failed)));
-                news.extend(notice.is_new.then(|| event(&notice, GatewayEvent::Started)));
+                news.extend(replaced.map(|(last, _)| last.event(GatewayEvent::Failed)));
+                news.extend(notice.is_new.then(|| notice.event(GatewayEvent::Started)));
             }
         }
-        news.extend(notice.stops.then(|| event(&notice, GatewayEvent::Stopped)));
+        news.extend(notice.stops.then(|| notice.event(GatewayEvent::Stopped)));
         if self.0.len() >= GATEWAYS_MAX {
             self.0.retain(|_, (_, has_ended)| !*has_ended);
         }
@@ -54,6 +45,10 @@ impl Roster {
             self.0.insert(notice.gateway.id.clone(), (notice, stops));
         }
         news
+    }
+
+    pub fn knows(&self, gateway: &GatewayId) -> bool {
+        self.0.contains_key(gateway)
     }
 
     /// Whether the last notice of a gateway has announced its stop.
@@ -67,7 +62,7 @@ impl Roster {
             return Some(EventDetails::GatewayGone(gone.id));
         };
         let is_over = gone.incarnation.0 < last.gateway.incarnation.0.saturating_add(last.rebirths);
-        (!is_over && !std::mem::replace(has_ended, true)).then(|| event(last, GatewayEvent::Failed))
+        (!is_over && !std::mem::replace(has_ended, true)).then(|| last.event(GatewayEvent::Failed))
     }
 }
 

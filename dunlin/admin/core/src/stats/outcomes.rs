@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use proto::error::ErrorCode;
 use proto::id::AppId;
-use proto::outcome::{Operation, Tally, Verdict};
+use proto::outcome::{Key, Operation, Tally, Verdict};
 use proto::time::Timestamp;
 
+use super::callers::{self, Callers, Counts};
 use crate::stats::meter::PERIOD;
 use crate::text::words::count;
-use crate::wire::vitals::Requests;
+use crate::wire::vitals::{CallerRefusals, GatewayVitals, Requests};
 
 /// The time over which the callers' faults are counted.
 const MINUTE: Duration = Duration::from_secs(60);
@@ -35,27 +36,29 @@ const INTENDED: [ErrorCode; 3] = [
 pub struct Outcomes {
     period: Sum,
     minute: Sum,
+    for_outage: Sum,
     failed_at: Option<Timestamp>,
+    callers: Callers,
 }
 
 /// A sum that drops its oldest parts.
 #[derive(Debug, Default)]
 struct Sum {
-    parts: VecDeque<(Timestamp, Tally)>,
-    total: Tally,
+    parts: VecDeque<(Timestamp, Counts)>,
+    total: Counts,
 }
 
 impl Sum {
-    fn add(&mut self, now: Timestamp, within: Duration, tally: Tally) {
-        for (key, number) in &tally.0 {
-            *self.total.0.entry(key.clone()).or_default() += number;
+    fn add(&mut self, now: Timestamp, within: Duration, tally: Counts) {
+        for (key, number) in &tally {
+            *self.total.entry(key.clone()).or_default() += number;
         }
         self.parts.push_back((now, tally));
         while let Some((_, old)) = self.parts.pop_front_if(|(at, _)| now.since(*at) >= within) {
-            for (key, number) in old.0 {
-                match self.total.0.get_mut(&key) {
+            for (key, number) in old {
+                match self.total.get_mut(&key) {
                     Some(total) if *total > number => *total -= number,
-                    _ => drop(self.total.0.remove(&key)),
+                    _ => drop(self.total.remove(&key)),
                 }
             }
         }
@@ -69,7 +72,7 @@ impl Sum {
             Operation::Connect,
             proto::outcome::Outcome::FIRST,
         );
-        let rows = self.total.0.range(first..);
+        let rows = self.total.range(first..);
         let rows = rows.take_while(|((of, ..), _)| app.is_none() || of.as_ref() == app);
         rows.filter(|((_, its, _), _)| {
             *its == operation || operation == Operation::Request || app.is_none()
@@ -80,9 +83,15 @@ impl Sum {
 }
 
 impl Outcomes {
-    /// Takes the requests since the last call. Has to be called once a second.
-    pub fn add(&mut self, now: Timestamp, tally: Tally) {
-        if (tally.0.keys()).any(|(.., outcome)| outcome.verdict == Verdict::Failed) {
+    /// Takes the requests since the last call. Has to be called once a second. `clients`: the connections of
+    /// an app, or of all.
+    pub fn add(&mut self, now: Timestamp, tally: Tally, clients: impl Fn(Option<&AppId>) -> u64) {
+        let (tally, for_outage) = self.callers.without_repeats(now, tally, clients);
+        self.for_outage.add(now, REFUSALS_WITHIN, for_outage);
+        if tally
+            .keys()
+            .any(|(.., outcome)| outcome.verdict == Verdict::Failed)
+        {
             self.failed_at = Some(now);
         }
         self.period.add(now, PERIOD, tally.clone());
@@ -105,7 +114,7 @@ impl Outcomes {
             }
         };
         let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for ((app, operation, outcome), number) in &sum.total.0 {
+        for ((app, operation, outcome), number) in &sum.total {
             // An operator may want to raise a limit, but has nothing to correct about a ban.
             let is_ban = verdict == Verdict::Refused && is_intended(outcome.reason);
             if outcome.verdict == verdict && !is_ban {
@@ -145,13 +154,13 @@ impl Outcomes {
     pub fn all_refused(&self, now: Timestamp) -> BTreeMap<String, String> {
         let mut runs = Runs::default();
         let recent = self
-            .minute
+            .for_outage
             .parts
             .iter()
             .rev()
             .take_while(|(at, _)| now.since(*at) < REFUSALS_WITHIN);
         for (_, tally) in recent {
-            runs.add(tally.0.iter().map(|((app, operation, outcome), number)| {
+            runs.add(tally.iter().map(|((app, operation, outcome), number)| {
                 (
                     app.as_ref(),
                     *operation,
@@ -161,14 +170,19 @@ impl Outcomes {
                 )
             }));
         }
-        runs.causes()
+        runs.causes(&BTreeMap::new())
     }
 
     /// The requests of the last ten seconds: the worst verdicts first, then the most frequent.
     pub fn rows(&self) -> Vec<Requests> {
-        let mut rows: Vec<_> = self.period.total.0.iter().collect();
+        let mut rows: Vec<_> = self.period.total.iter().collect();
         rows.sort_by_key(|((.., outcome), number)| (outcome.verdict, u64::MAX - **number));
         rows.into_iter().filter_map(row).take(ROWS_MAX).collect()
+    }
+
+    /// The senders of the refusals in those rows.
+    pub fn callers(&self, now: Timestamp) -> Vec<CallerRefusals> {
+        self.callers.counted_within(now, PERIOD)
     }
 
     /// The requests of one app in the last minute.
@@ -178,14 +192,14 @@ impl Outcomes {
             Operation::Connect,
             proto::outcome::Outcome::FIRST,
         );
-        let rows = self.minute.total.0.range(first..);
+        let rows = self.minute.total.range(first..);
         rows.take_while(move |((of, ..), _)| of.as_ref() == Some(app))
             .filter_map(row)
     }
 
     /// The number of requests of the last ten seconds that have one of these verdicts.
     pub fn number(&self, verdicts: &[Verdict]) -> u64 {
-        let rows = self.period.total.0.iter();
+        let rows = self.period.total.iter();
         rows.filter(|((.., outcome), _)| verdicts.contains(&outcome.verdict))
             .map(|(_, number)| number)
             .sum()
@@ -193,7 +207,7 @@ impl Outcomes {
 }
 
 /// Processes of 0.2.0 know three operations. For them a sign-in is a part of connecting.
-fn row(((app, operation, outcome), number): (&proto::outcome::Key, &u64)) -> Option<Requests> {
+fn row(((app, operation, outcome), number): (&Key, &u64)) -> Option<Requests> {
     let operation = match operation {
         Operation::SignIn if outcome.verdict != Verdict::Accepted => Operation::Connect,
         Operation::SignIn | Operation::Request => return None,
@@ -211,22 +225,31 @@ fn row(((app, operation, outcome), number): (&proto::outcome::Key, &u64)) -> Opt
 /// Like [`Outcomes::all_refused`], for the [rows](Outcomes::rows) of all gateways together. Each of many
 /// gateways may see only a few requests.
 pub fn all_refused_in<'a>(
-    gateways: impl Iterator<Item = &'a [Requests]> + Clone,
+    gateways: impl Iterator<Item = &'a GatewayVitals> + Clone,
 ) -> BTreeMap<String, String> {
     let mut runs = Runs::default();
     // Accepted requests are the first that a full list leaves out.
-    if gateways.clone().all(|rows| rows.len() < ROWS_MAX) {
-        runs.add(gateways.flatten().map(|row| {
-            (
-                row.app.as_ref(),
-                row.operation,
-                row.verdict,
-                &*row.reason,
-                row.count,
-            )
-        }));
+    if gateways
+        .clone()
+        .all(|vitals| vitals.requests.len() < ROWS_MAX)
+    {
+        runs.add(
+            gateways
+                .clone()
+                .flat_map(|vitals| &vitals.requests)
+                .map(|row| {
+                    (
+                        row.app.as_ref(),
+                        row.operation,
+                        row.verdict,
+                        &*row.reason,
+                        row.count,
+                    )
+                }),
+        );
     }
-    runs.causes()
+    let repeats = callers::repeats_in(gateways.flat_map(|vitals| &vitals.callers));
+    runs.causes(&repeats)
 }
 
 /// The refusals since the last success, by app and operation. [`Operation::Request`] stands for all
@@ -266,11 +289,12 @@ impl<'a> Runs<'a> {
         }
     }
 
-    fn causes(self) -> BTreeMap<String, String> {
+    /// `repeats`: the refusals of each app that do not count.
+    fn causes(self, repeats: &BTreeMap<&AppId, u64>) -> BTreeMap<String, String> {
         let mut causes = BTreeMap::new();
         for ((app, operation), run) in self.0 {
             let refused: u64 = run.by_reason.values().sum();
-            if refused >= REFUSALS_MIN {
+            if refused >= REFUSALS_MIN + repeats.get(app).unwrap_or(&0) {
                 let mut reasons = Vec::from_iter(run.by_reason);
                 reasons.sort_by_key(|(_, number)| u64::MAX - number);
                 let reasons = Vec::from_iter(
@@ -312,11 +336,18 @@ mod tests {
 
     use super::*;
 
+    fn tally_of(rows: impl Iterator<Item = (Key, u64)>) -> Tally {
+        Tally {
+            all: rows.collect(),
+            ..Tally::default()
+        }
+    }
+
     fn publishes(rows: &[(&str, Outcome, u64)]) -> Tally {
         let row = |(app, outcome, number): &(&str, Outcome, u64)| {
             ((app.parse().ok(), Operation::Publish, *outcome), *number)
         };
-        Tally(rows.iter().map(row).collect())
+        tally_of(rows.iter().map(row))
     }
 
     #[test]
@@ -329,8 +360,8 @@ mod tests {
             ("small", ErrorCode::DiskFull.into(), 2),
             ("small", ErrorCode::UnknownOutcome.into(), 1),
         ]);
-        outcomes.add(Timestamp(0), tally);
-        outcomes.add(Timestamp(9_000), Tally::default());
+        outcomes.add(Timestamp(0), tally, |_| 0);
+        outcomes.add(Timestamp(9_000), Tally::default(), |_| 0);
         let cause = "3 of 8 publishes in the last 10 seconds (disk_full, unknown_outcome)";
         assert_eq!(
             outcomes.causes(Verdict::Failed),
@@ -339,7 +370,7 @@ mod tests {
         assert_eq!(outcomes.number(&[Verdict::Failed]), 6);
         assert_eq!(outcomes.rows()[0].reason, "overloaded");
 
-        outcomes.add(Timestamp(10_000), Tally::default());
+        outcomes.add(Timestamp(10_000), Tally::default(), |_| 0);
         assert_eq!(outcomes.causes(Verdict::Failed), BTreeMap::new());
         assert_eq!(outcomes.rows(), []);
     }
@@ -352,8 +383,8 @@ mod tests {
                 (app, ErrorCode::BadSignature.into(), wrong),
                 ("shop", Outcome::ACCEPTED, right),
             ]);
-            outcomes.add(Timestamp(0), tally);
-            outcomes.add(Timestamp(59_000), Tally::default());
+            outcomes.add(Timestamp(0), tally, |_| 0);
+            outcomes.add(Timestamp(59_000), Tally::default(), |_| 0);
             assert_eq!(outcomes.causes(Verdict::Failed), BTreeMap::new());
             outcomes.causes(Verdict::Refused).into_values().next()
         };
@@ -374,7 +405,7 @@ mod tests {
                 let rows = rows.iter().map(|(app, operation, outcome, number)| {
                     ((app.parse().ok(), *operation, *outcome), *number)
                 });
-                outcomes.add(Timestamp(at as u64 * 1_000), Tally(rows.collect()));
+                outcomes.add(Timestamp(at as u64 * 1_000), tally_of(rows), |_| 0);
             }
             let now = Timestamp(seconds.len() as u64 * 1_000);
             assert_eq!(outcomes.all_refused(now + REFUSALS_WITHIN), BTreeMap::new());
@@ -421,15 +452,15 @@ mod tests {
     fn refusals_at_many_gateways_add_up() {
         let rows = |outcome, number| {
             let mut outcomes = Outcomes::default();
-            outcomes.add(Timestamp(0), publishes(&[("shop", outcome, number)]));
-            outcomes.rows()
+            outcomes.add(Timestamp(0), publishes(&[("shop", outcome, number)]), |_| 0);
+            GatewayVitals {
+                requests: outcomes.rows(),
+                ..GatewayVitals::default()
+            }
         };
         let mut gateways = vec![rows(ErrorCode::BadSignature.into(), 2); 10];
-        assert!(all_refused_in(gateways.iter().map(Vec::as_slice)).contains_key("shop"));
+        assert!(all_refused_in(gateways.iter()).contains_key("shop"));
         gateways.push(rows(Outcome::ACCEPTED, 1));
-        assert_eq!(
-            all_refused_in(gateways.iter().map(Vec::as_slice)),
-            BTreeMap::new()
-        );
+        assert_eq!(all_refused_in(gateways.iter()), BTreeMap::new());
     }
 }

@@ -50,14 +50,10 @@ pub struct GatewayShare {
 }
 
 /// For each stage, the reason in a list and the advice, if it takes most of the time.
-const CAUSES: [(&str, &str); 4] = [
+const CAUSES: [(&str, &str); 3] = [
     (
         "slow owner or NATS",
-        "Check the CPU of the owner, NATS, and the clocks of the gateways.",
-    ),
-    (
-        "slow standby",
-        "Check the CPU of the standby and the network between the nodes.",
+        "Check the CPU of the owner and its standby, the network between the nodes, NATS, and the clocks of the gateways.",
     ),
     (
         "busy gateway",
@@ -70,7 +66,7 @@ const CAUSES: [(&str, &str); 4] = [
 ];
 
 /// The mean time of each stage, in the order of [`CAUSES`].
-fn stages(board: &Board, owner: &NodeId, timing: &Timing) -> [u64; 4] {
+fn stages(timing: &Timing) -> [u64; 3] {
     let delay = timing.mean_us().unwrap_or(0);
     let writing = timing
         .writing_us
@@ -82,22 +78,15 @@ fn stages(board: &Board, owner: &NodeId, timing: &Timing) -> [u64; 4] {
         .checked_div(timing.arrivals)
         .unwrap_or(0)
         .min(delay - writing);
-    let standby = board.node(owner).and_then(|vitals| vitals.standby_mean_us);
-    let standby = u64::from(standby.unwrap_or(0)).min(arrival);
-    [
-        arrival - standby,
-        standby,
-        delay - writing - arrival,
-        writing,
-    ]
+    [arrival, delay - writing - arrival, writing]
 }
 
 /// The reason and the advice, if the channel is slow.
-fn cause(board: &Board, owner: &NodeId, trace: &Trace) -> Option<(&'static str, &'static str)> {
+fn cause(trace: &Trace) -> Option<(&'static str, &'static str)> {
     let (_, timing) = trace
         .slowest_gateway()
         .filter(|_| trace.slowness.is_slow())?;
-    let causes = stages(board, owner, timing).into_iter().zip(CAUSES);
+    let causes = stages(timing).into_iter().zip(CAUSES);
     causes.max().map(|(_, cause)| cause)
 }
 
@@ -128,11 +117,8 @@ fn heat(reason: HotReason) -> (&'static str, &'static str) {
 }
 
 /// Why a channel is in the list of busy ones.
-pub(crate) fn reason(board: &Board, owner: Option<&NodeId>, busy: &BusyChannel) -> &'static str {
-    let slow = board
-        .traces
-        .get(&busy.key)
-        .and_then(|trace| cause(board, owner?, trace));
+pub(crate) fn reason(board: &Board, busy: &BusyChannel) -> &'static str {
+    let slow = board.traces.get(&busy.key).and_then(cause);
     slow.or(busy.reason.map(heat))
         .map_or("", |(reason, _)| reason)
 }
@@ -152,15 +138,14 @@ impl ChannelFindings {
         let trace = board.traces.get(key).unwrap_or(&unmeasured);
         let mut listed = board.busy(&Deliveries::on(board)).into_iter();
         let listed = listed.find(|listed| listed.busy.key == *key);
-        let (say, why) = verdict(board, listed.as_ref(), owner, trace);
+        let (say, why) = verdict(listed.as_ref(), owner, trace);
         let path = trace.slowest_gateway().map(|(gateway, timing)| {
             let names = [
                 format!("Through {owner} to {gateway}"),
-                "Standby confirms".into(),
                 "Waits for a worker".into(),
                 "To the last client".into(),
             ];
-            let stages = names.into_iter().zip(stages(board, owner, timing));
+            let stages = names.into_iter().zip(stages(timing));
             stages
                 .map(|(name, mean_us)| Stage { name, mean_us })
                 .collect()
@@ -187,12 +172,7 @@ impl ChannelFindings {
     }
 }
 
-fn verdict(
-    board: &Board,
-    listed: Option<&ListedChannel>,
-    owner: &NodeId,
-    trace: &Trace,
-) -> (String, String) {
+fn verdict(listed: Option<&ListedChannel>, owner: &NodeId, trace: &Trace) -> (String, String) {
     let delay = match trace.slowest_gateway().zip(trace.delay_us()) {
         Some(((gateway, _), delay)) => format!(
             "A publication reaches the last client of {gateway} after {}.",
@@ -200,7 +180,7 @@ fn verdict(
         ),
         None => "No delivery was measured in the last 10 seconds.".into(),
     };
-    if let Some((reason, advice)) = cause(board, owner, trace) {
+    if let Some((reason, advice)) = cause(trace) {
         let seconds = trace.slowness.lasted.as_secs();
         return (
             format!("Slow for {seconds} s: {reason}"),

@@ -157,6 +157,19 @@ impl Entry {
         }
     }
 
+    /// What identifies the event of a gateway. Each node may know another number of its clients.
+    pub(crate) fn without_clients(&self) -> Option<(GatewayEvent, &GatewayRef, u64)> {
+        match &self.what {
+            EventDetails::Gateway {
+                gateway,
+                event,
+                rebirths,
+                ..
+            } => Some((*event, gateway, *rebirths)),
+            _ => None,
+        }
+    }
+
     /// For one of the [`TAKEOVERS`]: its kind, and the owners before and after it.
     pub(crate) fn takeover(&self) -> Option<(EventKind, Option<&NodeRef>, Option<&NodeRef>)> {
         match &self.what {

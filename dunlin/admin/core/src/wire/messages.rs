@@ -12,7 +12,7 @@ use proto::time::UnixTime;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::entry::Entry;
+use super::entry::{Entry, EventDetails, GatewayEvent};
 use super::vitals::{GatewayVitals, NodeVitals};
 
 /// Most channels whose delays a gateway measures.
@@ -95,6 +95,17 @@ pub struct GatewayNotice {
     /// Whether it was asked to stop.
     pub stops: bool,
     pub clients: Clients,
+}
+
+impl GatewayNotice {
+    pub(crate) fn event(&self, event: GatewayEvent) -> EventDetails {
+        EventDetails::Gateway {
+            gateway: self.gateway.clone(),
+            rebirths: self.rebirths,
+            event,
+            clients: self.clients,
+        }
+    }
 }
 
 /// The clients of a gateway.

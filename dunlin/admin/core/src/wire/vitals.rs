@@ -9,7 +9,7 @@ use proto::deliveries::Spread;
 use proto::format::Format;
 use proto::id::AppId;
 use proto::inspection::BusyChannel;
-use proto::outcome::{Operation, Verdict};
+use proto::outcome::{CallerId, Operation, Verdict};
 use proto::payload::PayloadLimit;
 use proto::probe::Evidence;
 use proto::shard::ShardId;
@@ -191,6 +191,9 @@ pub struct GatewayVitals {
     pub refused: u64,
     /// The requests, or the most important ones.
     pub requests: Vec<Requests>,
+    /// Some senders of the refused ones, who may try other gateways too.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub callers: Vec<CallerRefusals>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub delivered_trend: Trend,
     /// `None` from a release that does not report it.
@@ -206,6 +209,13 @@ pub struct Requests {
     pub operation: Operation,
     pub verdict: Verdict,
     pub reason: String,
+    pub count: u64,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CallerRefusals {
+    pub app: AppId,
+    pub caller: CallerId,
     pub count: u64,
 }
 

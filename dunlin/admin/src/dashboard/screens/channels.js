@@ -1,11 +1,11 @@
 // The lists of channels, and one channel: its subscribers, its rules, its delays and its messages.
 
 import { link } from "../address.js";
-import { MICROSECONDS, bar, trend } from "../charts.js";
+import { MICROSECONDS, NUMBERS, bar, trend } from "../charts.js";
 import { dim, excerpt, facts, foreign, h, section, title } from "../dom.js";
 import { amount, count, delay, size, time } from "../format.js";
 import { age, connectionLink, queue, userLinks } from "../record.js";
-import { leftOut, reply } from "../replies.js";
+import { leftOut, mayReadContent, needsContent, reply } from "../replies.js";
 import { SELDOM_MS, details, isCluster } from "../server.js";
 import { table } from "../table.js";
 import { CONTENTS, channelList, tabs } from "./contents.js";
@@ -67,6 +67,7 @@ function summary(state, app, name, value) {
         {},
         h("p.say", {}, amount(all.subscribers, "subscriber"), all.unanswered.length > 0 && " or more"),
         h("p", {}, foreign(all.split)),
+        subscriberTrend(all),
         (findings.is_slow || findings.is_hot) &&
           h("p.heat", {}, h(findings.is_slow ? "b.bad" : "b", {}, `${findings.say}. `), findings.why),
       ),
@@ -85,7 +86,24 @@ function summary(state, app, name, value) {
     asked.value && delays(value, asked.value),
     members(value, app),
     h("div.pair", {}, publications(value), asked.value && connections(asked.value)),
+    !mayReadContent() && needsContent("The content of a channel"),
   ];
+}
+
+/** The answers about the open channel, for 15 minutes. No server keeps them. @type {Subscribers[]} */
+let answers = [];
+addEventListener("hashchange", () => (answers = []));
+
+/** @param {Subscribers} all */
+function subscriberTrend(all) {
+  if (answers.at(-1) !== all) answers = [...answers, all].slice(-900_000 / SELDOM_MS);
+  const values = answers.map(({ subscribers }) => subscribers);
+  return h(
+    "div",
+    {},
+    h("h2.dim", {}, "Subscribers since this page was opened"),
+    trend(NUMBERS, SELDOM_MS / 1_000, values),
+  );
 }
 
 /** @param {Subscribers} all */

@@ -1,8 +1,8 @@
 // The channels of an app by prefix, and what one channel contains: its history and its members.
 
-import { command, offerCopy, openAction, quoted, restriction } from "../actions.js";
+import { command, lacksToken, offerCopy, openAction, quoted, restriction } from "../actions.js";
 import { href, link, parameters, place } from "../address.js";
-import { EXCERPT_MAX, dim, excerpt, foreign, h } from "../dom.js";
+import { EXCERPT_MAX, dim, excerpt, foreign, formatted, h } from "../dom.js";
 import { appField, field, form, go, usualApp } from "../form.js";
 import { amount, count, size, time, words } from "../format.js";
 import { channelLink, connectionLink, offset, userLinks } from "../record.js";
@@ -32,17 +32,24 @@ export const tabs = (app, name, chosen) =>
 const incomplete = ({ complete }) =>
   !complete && h("p.wait", {}, "An owner has just changed, so this list may be incomplete.");
 
-/** Channels on one page of the list. */
-const LISTED = "25";
+/** Channels on one page of the list. Pages follow the order of shards, so only each page can be sorted. */
+const PAGE = "1000";
+/** Those that are shown at first. */
+const SHOWN = 25;
 
 /** A list asks all owners, so it is renewed only at the viewer's request. @param {State} state */
 export function channelList(state) {
   /** @type {Query} */
-  const query = { app: usualApp(state), limit: LISTED, ...parameters("app", "prefix", "after") };
+  const query = { app: usualApp(state), limit: PAGE, ...parameters("app", "prefix", "after") };
+  const shown = parameters("all").all ? Infinity : SHOWN;
+  const largest = (/** @type {ChannelPage} */ page) =>
+    page.channels
+      .toSorted((a, b) => (b.subscribers ?? 0) - (a.subscribers ?? 0) || a.name.localeCompare(b.name))
+      .slice(0, shown);
   const show = (/** @type {ChannelPage} */ page) => [
     incomplete(page),
     page.channels.length
-      ? table("Channels with subscribers", page.channels, [
+      ? table("Channels with subscribers", largest(page), [
           ["Channel", (row) => channelLink(query.app, row.name)],
           ["#Subscribers", (row) => (row.subscribers === null ? dim("not known") : count(row.subscribers))],
           ["#Members", (row) => count(row.users || null)],
@@ -54,6 +61,16 @@ export function channelList(state) {
             ? "None on this page."
             : `No ${query.prefix ? "such " : ""}channel of ${query.app} has subscribers.`,
         ),
+    page.channels.length > shown &&
+      h(
+        "p",
+        {},
+        link(["channels"], `Show all ${count(page.channels.length)}`, {
+          ...parameters("app", "prefix", "after"),
+          all: "1",
+        }),
+      ),
+    page.next && h("p.dim", {}, "Further pages may have larger channels."),
     pages("after", page.next),
   ];
   return h(
@@ -70,7 +87,11 @@ export function channelList(state) {
 const content = (app, { data, is_base64, user, tags }) => [
   is_base64 && dim("base64 "),
   data && excerpt(data),
-  data && data.length > EXCERPT_MAX && [" ", h("button", { onclick: () => offerCopy(data) }, "Show all")],
+  data &&
+    formatted(data).length > EXCERPT_MAX && [
+      " ",
+      h("button", { onclick: () => offerCopy(formatted(data)) }, "Show all"),
+    ],
   user && h("p.dim", {}, "from ", userLinks({ app, users: [user] })),
   Object.entries(tags ?? {}).map(([key, value]) => h("p.dim", {}, foreign(key), ": ", foreign(value))),
 ];
@@ -169,7 +190,7 @@ function test(_, app, name) {
       ),
   });
   const warning = h("p.dim", {}, "A test event is a real publication: every subscriber of the channel gets it.");
-  const restricted = restriction();
+  const restricted = !lacksToken() && restriction();
   if (restricted)
     return [warning, h("p", {}, restricted), h("code", {}, foreign(command(action({ event: "test" }), "")))];
   return [

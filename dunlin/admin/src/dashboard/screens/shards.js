@@ -68,7 +68,6 @@ function one(state, number) {
       ["Published/s", count(shard.fanout?.publications_per_s)],
       ["Deliveries/s", count(shard.fanout?.deliveries_per_s)],
       ["Recipients of each", count(shard.fanout?.recipients_per_publication)],
-      ["Lease", shard.node_lease_ms !== null && `${count(shard.node_lease_ms)} ms left`],
     ]),
     h("div.narrow", {}, h("h2", {}, "Busiest channels"), channels(shard)),
     isCluster() &&
@@ -80,7 +79,6 @@ function one(state, number) {
               ["Standby", (standby) => link(["nodes", standby.node.id])],
               ["State", (standby) => standby.state.replace("_", " ")],
               ["#Changes behind", (standby) => count(standby.lag_records)],
-              ["#~Lease left", (standby) => `${count(standby.lease_ms)} ms`],
             ])
           : "No other node has a copy.",
       ),

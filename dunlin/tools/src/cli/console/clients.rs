@@ -71,7 +71,7 @@ pub(in crate::cli) fn rules(at: &AdminTarget, key: &ChannelKey) -> String {
     match subscribers_of(at, key) {
         Ok(found) => {
             note_unanswered(&found.unanswered);
-            format!("\n{}", rule_lines(&found))
+            format!("\n{}\n{}", one_line(&found.split), rule_lines(&found))
         }
         Err(failure) => format!(
             "\nIts rules are not known: {}\n",

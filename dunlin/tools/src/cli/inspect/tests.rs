@@ -37,20 +37,20 @@ fn shards_are_summed_up_by_owner() {
     };
     assert_eq!(
         print_shards(&shards, false),
-        "cluster 00ff, map version 12, 4 shards\n\n\
-         node  incarnation  shards  lowest fence  highest fence  without standby  to another owner\n\
-         -               0       1             0              0                0                 0\n\
-         a               9       1            12             12                1                 0\n\
-         b               3       2             5              7                0                 1\n"
+        "cluster 00ff, 4 shards\n\n\
+         node  shards  without standby  to another owner\n\
+         -          1                0                 0\n\
+         a          1                1                 0\n\
+         b          2                0                 1\n"
     );
     assert_eq!(
         print_shards(&shards, true),
-        "cluster 00ff, map version 12, 4 shards\n\n\
-         shard  node  incarnation  fence  standbys  moves to\n\
-         \u{20}   0  b               3      7  c a       -\n\
-         \u{20}   1  a               9     12  -         -\n\
-         \u{20}   2  b               3      5  c a       a\n\
-         \u{20}   3  -               0      0  ?         -\n"
+        "cluster 00ff, 4 shards\n\n\
+         shard  node  standbys  moves to\n\
+         \u{20}   0  b     c a       -\n\
+         \u{20}   1  a     -         -\n\
+         \u{20}   2  b     c a       a\n\
+         \u{20}   3  -     ?         -\n"
     );
 }
 
@@ -98,7 +98,7 @@ fn a_shard_is_shown_with_its_leases_and_how_far_its_standbys_are() {
     shard.state = "serves".into();
     assert_eq!(
         print_shard(&shard),
-        "shard    9\nowner    n (incarnation 4)\nfence    11\nstate    serves\n\
+        "shard    9\nowner    n\nstate    serves\n\
          lease    not needed: this is the only node\n\
          channels 5, followed by gateways 6 times\nstandbys none\n"
     );
@@ -167,8 +167,8 @@ fn nodes_and_gateways_are_rows() {
         print_gateways(&Gateways {
             gateways: vec![gateway]
         }),
-        "gateway  incarnation  heard ms ago  map version  connections\n\
-         g                  5            40           12         1000\n"
+        "gateway  heard ms ago  connections\n\
+         g                  40         1000\n"
     );
 }
 
@@ -197,10 +197,8 @@ fn channel_is_printed_with_its_followers() {
     });
     assert_eq!(
         print_channel(&channel),
-        "channel  news\napp      a\nshard    9\nowner    n (incarnation 4)\nfence    11\n\
-         epoch    00000000000000ab\noffset   20\nkept     10 entries (messages, joins, leaves, new epochs), from offset 11\nack      standby\n\n\
-         gateway  incarnation  subscribers last reported\n\
-         g                  1                          3\n"
+        "channel  news\napp      a\nshard    9\nowner    n\n\
+         epoch    00000000000000ab\noffset   20\nkept     10 entries (messages, joins, leaves, new epochs), from offset 11\n"
     );
 }
 

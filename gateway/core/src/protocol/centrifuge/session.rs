@@ -486,6 +486,9 @@ impl Centrifuge {
         request: Option<RequestId>,
         context: &mut Context<'_>,
     ) {
+        if let Ask::Token(_, token) = &ask {
+            context.note_token(token);
+        }
         let app = Arc::clone(context.connection.app());
         let mut work = ask.work(app.centrifuge.as_deref());
         if let (Stage::Connecting(connecting), Then::Connect) = (&self.stage, &then) {

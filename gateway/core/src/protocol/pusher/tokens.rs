@@ -115,6 +115,7 @@ impl Tokens {
             }
             _ => {
                 self.latest = Some((bytes.into(), Status::Unverified));
+                context.note_token(token);
                 let question = Opaque::new(Verify {
                     app: Arc::clone(context.connection.app()),
                     token: token.to_owned(),

@@ -201,8 +201,8 @@ impl<S: io::Write> Clients<S> {
     /// The only way from open to closing. Returns whether the client was open.
     fn end_session(&mut self, index: ConnectionIndex, label: &'static str, message: &str) -> bool {
         let since = self.now;
-        if label != SHUTDOWN {
-            // For a client that leaves before its handshake is complete.
+        if is_refusal(label) {
+            // It counts only if the handshake is not complete.
             self.conclude(index, Operation::Connect, Outcome::of_status(400, label));
         }
         let account = self
@@ -279,4 +279,24 @@ impl<S: io::Write> Clients<S> {
         self.queue(index, Task::Schedule);
         true
     }
+}
+
+/// Whether an end is the server's decision against a client. It is not if the client leaves, is silent or
+/// speaks another protocol, nor if it is sent to another gateway.
+fn is_refusal(label: &str) -> bool {
+    use CloseReason::{
+        InvalidText, PongMissing, ProtocolError, Rebalanced, Restarting, Unauthenticated,
+        Unsupported,
+    };
+    let others = [
+        Unauthenticated,
+        PongMissing,
+        ProtocolError,
+        InvalidText,
+        Unsupported,
+        Rebalanced,
+        Restarting,
+    ];
+    ![CLIENT_CLOSED, CLIENT_GONE, SHUTDOWN].contains(&label)
+        && others.iter().all(|reason| reason.label() != label)
 }

@@ -4,7 +4,7 @@
 //! made only if the record keeps its kind, or while something is traced.
 
 use core::net::IpAddr;
-use proto::outcome::{Outcome, Verdict};
+use proto::outcome::{CallerId, Outcome, Refused, Verdict};
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
@@ -59,6 +59,8 @@ pub(in crate::worker) struct Identity {
     is_accepted: bool,
     /// Its refused requests since one was accepted.
     refusals: u8,
+    /// The token that it has shown last.
+    token: Option<CallerId>,
 }
 
 // Each idle connection pays for this.
@@ -256,6 +258,7 @@ impl<S: io::Write> Clients<S> {
     pub(super) fn observe_note(&mut self, index: ConnectionIndex, note: Note) {
         match note {
             Note::Library(name) => self.observer.set_library(index, &name),
+            Note::Token(token) => self.observer.identities[index.0 as usize].token = Some(token),
             Note::Malformed(message) => self.observe(
                 index,
                 Event::refusal(Operation::Request, "malformed", &message),
@@ -317,16 +320,27 @@ impl<S: io::Write> Clients<S> {
         };
         if let Some(mut event) = self.attribute(index, refusal) {
             if event.users.is_empty() {
-                event.users.extend(user);
+                event.users.extend(user.clone());
             }
             self.emit(event);
         }
-        self.conclude(index, operation, outcome);
+        self.conclude_for(user.as_deref(), index, operation, outcome);
     }
 
     /// Counts the outcome of a request. An attempt to connect has only one.
     pub(in crate::worker) fn conclude(
         &mut self,
+        index: ConnectionIndex,
+        operation: Operation,
+        outcome: Outcome,
+    ) {
+        self.conclude_for(None, index, operation, outcome);
+    }
+
+    /// `expired`: the user of its token, if that has only expired.
+    fn conclude_for(
+        &mut self,
+        expired: Option<&str>,
         index: ConnectionIndex,
         operation: Operation,
         outcome: Outcome,
@@ -347,6 +361,14 @@ impl<S: io::Write> Clients<S> {
             );
             let identity = &mut self.observer.identities[index.0 as usize];
             identity.is_accepted |= (operation, outcome) == (Operation::Connect, Outcome::ACCEPTED);
+            let user = identity
+                .users
+                .first()
+                .filter(|_| outcome.verdict == Verdict::Refused);
+            let caller = Refused::of(
+                expired,
+                user.map(|user| CallerId::of(user)).or(identity.token),
+            );
             let refusals = &mut identity.refusals;
             *refusals = match outcome.verdict {
                 Verdict::Refused => refusals.saturating_add(1),
@@ -361,6 +383,7 @@ impl<S: io::Write> Clients<S> {
                 transport,
                 operation,
                 outcome,
+                caller,
                 is_repeated,
             });
         }

@@ -158,7 +158,7 @@ impl Case {
     fn note_on_unidentified(&self, finding: &Finding) -> Option<String> {
         let (
             Located::Possible(target),
-            Verdict::NotConnected | Verdict::NotSubscribed | Verdict::Refused | Verdict::CutOff,
+            Verdict::NotConnected | Verdict::Refused | Verdict::CutOff,
             Subject::User(..),
         ) = (&self.located, finding.verdict, &self.subject)
         else {

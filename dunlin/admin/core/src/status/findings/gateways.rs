@@ -192,7 +192,7 @@ pub(super) fn all_refused(seen: &ClusterView<'_>) -> Option<Answer> {
         .board
         .gateways
         .values()
-        .filter_map(|heard| Some(&*heard.fresh()?.requests));
+        .filter_map(|heard| heard.fresh());
     let (app, cause) = outcomes::all_refused_in(gateways).pop_first()?;
     let answer = Answer::new(State::Bad, "No", format!("In the app \"{app}\", {cause}."));
     Some(answer.step("`dunlin inspect errors` has the reasons."))

@@ -65,14 +65,10 @@ pub(super) fn served(seen: &ClusterView<'_>, members: &Members) -> Answer {
         let why = format!("{} {} waiting{cause}.", shards(away), are(away));
         return Answer::new(State::Wait, "Not yet", why).with_alert(alerts::UNASSIGNED);
     }
-    if !members.has_leader() {
-        // A leader that stops causes an election, which takes a moment.
-        let stopping = members.names(|node| seen.has_just_stopped(node));
-        return Answer {
-            headline: (!stopping.is_empty())
-                .then(|| format!("{} The other nodes elect a leader.", restart_of(&stopping))),
-            ..Answer::unknown("They serve until their leases expire.").with_alert(alerts::NO_LEADER)
-        };
+    // A leader that stops causes an election, which takes a moment. Probes show whether that harms.
+    if !members.has_leader() && members.names(|node| seen.has_just_stopped(node)).is_empty() {
+        return Answer::unknown("They serve until their leases expire.")
+            .with_alert(alerts::NO_LEADER);
     }
     if !seen.has_bus {
         return Answer::without_bus(seen);

@@ -164,9 +164,9 @@ fn a_node_that_has_just_handed_over_its_shards_delays_the_next_restart() {
 
 #[test]
 fn an_election_after_a_planned_stop_is_expected_for_ten_seconds() {
-    for (secs, headline) in [
-        (9, "n3 restarts. The other nodes elect a leader."),
-        (10, "The nodes have no leader."),
+    for (secs, headline, state) in [
+        (9, "n3 hands over its shards.", Good),
+        (10, "The nodes have no leader.", Unknown),
     ] {
         let mut world = drained(60);
         world
@@ -175,7 +175,7 @@ fn an_election_after_a_planned_stop_is_expected_for_ten_seconds() {
         world.members.nodes[0].role = "voter".into();
         assert_eq!(
             (world.headline().as_str(), world.states()[0]),
-            (headline, Unknown)
+            (headline, state)
         );
     }
 }
@@ -528,7 +528,7 @@ fn a_slow_channel_is_explained_by_its_longest_stage() {
     let ticker = of("ticker");
     assert_eq!(ticker.say, "Slow for 30 s: crowded gateway");
     let stages: Vec<_> = ticker.path.iter().map(|stage| stage.mean_us).collect();
-    assert_eq!(stages, [2_000, 1_000, 1_000, 34_000]);
+    assert_eq!(stages, [3_000, 1_000, 34_000]);
     assert_eq!(ticker.gateways["g2"].subscribers, Some(6_000));
     assert_eq!(of("chat").say, "Hot: many publications");
 }

@@ -130,7 +130,7 @@ pub(super) fn hot(
                 subscribers: busy.subscribers.map(u64::from).or(measured),
                 delay_us: trace(listed).and_then(Trace::delay_us),
                 is_slow: is_slow(listed),
-                why: channel::reason(board, owner, busy).into(),
+                why: channel::reason(board, busy).into(),
                 gateways: Some(busy.gateways),
                 deliveries_per_s: audience.map(|audience| rounded(audience.deliveries_per_s)),
                 reach: audience.map(|audience| (audience.reach * 1e4).round() / 1e4),

@@ -1,0 +1,141 @@
+//! One caller never speaks for an app: the refusals of one user or token count three times at most.
+//!
+//! The exception is the outage of an app that serves nobody else, because its first user is then all that
+//! shows a wrong setting. An expired token shows none.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use proto::id::AppId;
+use proto::outcome::{CallerId, Key, Operation, Outcome, Tally, Verdict};
+use proto::time::Timestamp;
+
+use crate::wire::vitals::CallerRefusals;
+
+const COUNTED_MAX: u64 = 3;
+/// A caller that is not refused for this long counts again.
+const REMEMBERED: Duration = Duration::from_secs(60);
+/// A younger connection may be one more attempt of the same caller.
+const SETTLED: Duration = Duration::from_secs(5);
+/// Most callers in the vitals of a gateway.
+const ROWS_MAX: usize = 24;
+
+pub(super) type Counts = BTreeMap<Key, u64>;
+
+#[derive(Debug, Default)]
+pub(super) struct Callers {
+    /// The times of the refusals that have counted, and that of the last one.
+    known: BTreeMap<(AppId, CallerId), (Vec<Timestamp>, Timestamp)>,
+    /// The connections that were accepted lately.
+    accepted: VecDeque<(Timestamp, Option<AppId>, u64)>,
+}
+
+impl Callers {
+    /// The requests of a tally that count, and those that count for an outage. `clients`: the connections of an
+    /// app, or of all.
+    pub(super) fn without_repeats(
+        &mut self,
+        now: Timestamp,
+        tally: Tally,
+        clients: impl Fn(Option<&AppId>) -> u64,
+    ) -> (Counts, Counts) {
+        let Tally { mut all, by_caller } = tally;
+        self.known
+            .retain(|_, (_, last)| now.since(*last) < REMEMBERED);
+        self.accepted.retain(|(at, ..)| now.since(*at) < SETTLED);
+        let connects = all
+            .iter()
+            .filter(|(key, _)| (key.1, key.2) == (Operation::Connect, Outcome::ACCEPTED));
+        self.accepted
+            .extend(connects.map(|(key, number)| (now, key.0.clone(), *number)));
+        let serves_others = |app: Option<&AppId>| {
+            let young = self
+                .accepted
+                .iter()
+                .filter(|(_, of, _)| app.is_none() || of.as_ref() == app);
+            clients(app) > young.map(|(.., number)| number).sum()
+        };
+        // Scanners try keys that no app has.
+        all.retain(|key, _| {
+            (&key.0, key.1, key.2.verdict) != (&None, Operation::Connect, Verdict::Refused)
+                || !serves_others(None)
+        });
+        let mut for_outage = all.clone();
+        for ((key, caller), number) in by_caller {
+            let Some(app) = &key.0 else { continue };
+            let (counted, last) = self
+                .known
+                .entry((app.clone(), caller.id))
+                .or_insert((Vec::new(), now));
+            let new = number.min(COUNTED_MAX - counted.len() as u64);
+            counted.extend((0..new).map(|_| now));
+            *last = now;
+            if caller.is_stale || serves_others(Some(app)) {
+                for_outage
+                    .entry(key.clone())
+                    .and_modify(|total| *total -= number - new);
+            }
+            all.entry(key).and_modify(|total| *total -= number - new);
+        }
+        all.retain(|_, number| *number > 0);
+        for_outage.retain(|_, number| *number > 0);
+        (all, for_outage)
+    }
+
+    pub(super) fn counted_within(&self, now: Timestamp, time: Duration) -> Vec<CallerRefusals> {
+        let rows = self
+            .known
+            .iter()
+            .filter_map(|((app, caller), (counted, _))| {
+                let count = counted.iter().filter(|at| now.since(**at) < time).count() as u64;
+                (count > 0).then(|| CallerRefusals {
+                    app: app.clone(),
+                    caller: *caller,
+                    count,
+                })
+            });
+        rows.take(ROWS_MAX).collect()
+    }
+}
+
+/// By app, the refusals that count at single gateways, but not at all of them together.
+pub(super) fn repeats_in<'a>(
+    rows: impl Iterator<Item = &'a CallerRefusals>,
+) -> BTreeMap<&'a AppId, u64> {
+    let (mut sums, mut repeats) = (BTreeMap::<_, u64>::new(), BTreeMap::<_, u64>::new());
+    rows.for_each(|row| {
+        *sums.entry((&row.app, row.caller)).or_default() += row.count.min(COUNTED_MAX)
+    });
+    for ((app, _), sum) in sums {
+        *repeats.entry(app).or_default() += sum.saturating_sub(COUNTED_MAX);
+    }
+    repeats
+}
+
+#[cfg(test)]
+mod tests {
+    use proto::error::ErrorCode;
+    use proto::outcome::Refused;
+
+    use super::*;
+    use crate::stats::outcomes::{Outcomes, all_refused_in};
+    use crate::wire::vitals::GatewayVitals;
+
+    proptest::proptest! {
+        #[test]
+        fn only_many_callers_or_the_only_one_make_an_outage(callers in 1..8_u64, gateways in 1..9_usize, clients in 0..2_u64, is_stale: bool) {
+            let key = ("shop".parse().ok(), Operation::Connect, ErrorCode::BadToken.into());
+            let (now, mut tally) = (Timestamp(0), Tally::default());
+            for attempt in 0..40 {
+                let id = CallerId::of(&(attempt % callers).to_string());
+                tally.count(key.clone(), Some(Refused { id, is_stale }));
+            }
+            let mut outcomes = Outcomes::default();
+            outcomes.add(now, tally, |_| clients);
+            let vitals = GatewayVitals { requests: outcomes.rows(), callers: outcomes.callers(now), ..GatewayVitals::default() };
+            let is_outage = callers >= 5 || clients == 0 && !is_stale;
+            assert_eq!(!outcomes.all_refused(now).is_empty(), is_outage);
+            assert_eq!(!all_refused_in(vec![vitals; gateways].iter()).is_empty(), callers >= 5);
+        }
+    }
+}
