@@ -9,6 +9,7 @@ import { after } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { act, confirm, isAccessible, open, picture, reads, signIn, visit } from "./dashboard.mjs";
 import { RawClient, gateways, publisher, unless, withoutBrowser } from "./support.mjs";
+import { eventually } from "./wait.mjs";
 
 const { admins, pids, tokens } = JSON.parse(process.env.DUNLIN_CLUSTER);
 const { SOAK, LIST_MISSED_BARS, DUNLIN } = process.env;
@@ -113,12 +114,15 @@ test("a hot channel that reaches no mark is listed without a reason, and shows w
 });
 
 test("one click leads from the shard with most deliveries in Prometheus to its channel", async (t) => {
-  const counters = [];
-  for (const node of ["n1", "n2", "n3"]) {
-    const metrics = await fetch(`http://${admins[node]}/metrics`, { headers: node === "n1" ? { authorization: `Bearer ${tokens.metrics}` } : {} });
-    counters.push(...(await metrics.text()).matchAll(/^dunlin_shard_deliveries_total\{.*shard="(\d+)".* (\d+)$/gm));
-  }
-  const [[, shard]] = counters.sort((a, b) => b[2] - a[2]);
+  // The counters grow when the gateways report.
+  const [, shard] = await eventually("the deliveries of the hot channel", async () => {
+    const counters = [];
+    for (const node of ["n1", "n2", "n3"]) {
+      const metrics = await fetch(`http://${admins[node]}/metrics`, { headers: node === "n1" ? { authorization: `Bearer ${tokens.metrics}` } : {} });
+      counters.push(...(await metrics.text()).matchAll(/^dunlin_shard_deliveries_total\{.*shard="(\d+)".* (\d+)$/gm));
+    }
+    return counters.sort((a, b) => b[2] - a[2]).find((counter) => counter[2] > 1000);
+  }, { ms: 40_000, intervalMs: 500 });
   const page = await dashboard(t, "#shards");
   await reads(page, "section tbody tr:first-child", new RegExp(`^${shard}n\\d.*${HOT}`));
   await visit(page, `#shards/${shard}`);

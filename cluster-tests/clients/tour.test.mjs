@@ -46,7 +46,7 @@ function reader(t) {
 }
 
 const counter = (printed, name) => Number(printed.match(new RegExp(`^dunlin_shard_${name}_total\\S* \\+?(\\d+)$`, "m"))[1]);
-const ownerIn = (printed) => printed.match(/^(?:owner +)?(n\d) /m)[1];
+const ownerIn = (printed) => printed.match(/^(?:owner +)?(n\d)\b/m)[1];
 
 /** Waits until the dashboard shows about 2,000 subscribers at exactly these gateways, each with a share in this range. */
 async function isSplit(page, gateways, least, most) {

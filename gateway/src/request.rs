@@ -39,8 +39,10 @@ pub(crate) fn bearer(headers: &HeaderMap) -> Option<&str> {
 /// The sender of a refused request. `expired`: the user of its token, if that has only expired.
 pub(crate) fn caller(request: Option<&Parts>, expired: Option<&str>) -> Option<Refused> {
     let token = |request: &Parts| {
-        let in_query = || parameter(&request.uri, "token").map(|token| CallerId::of(&token));
-        bearer(&request.headers).map(CallerId::of).or_else(in_query)
+        let in_query = || parameter(&request.uri, "token").map(|token| CallerId::of_token(&token));
+        bearer(&request.headers)
+            .map(CallerId::of_token)
+            .or_else(in_query)
     };
     Refused::of(expired, request.and_then(token))
 }

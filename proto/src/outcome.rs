@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 use std::num::NonZeroU16;
 
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::{Deserialize, Serialize};
 
 pub use crate::console::Operation;
@@ -85,10 +87,26 @@ pub type Key = (Option<AppId>, Operation, Outcome);
 pub struct CallerId(NonZeroU16);
 
 impl CallerId {
-    /// Of a user's id or of a token. It is the same in every process.
+    /// Of a user's id. It is the same in every process.
     pub fn of(text: &str) -> Self {
         let hash = xxhash_rust::xxh3::xxh3_64(text.as_bytes()) as u16;
         Self(NonZeroU16::new(hash).unwrap_or(NonZeroU16::MAX))
+    }
+
+    /// Of the user that a token names, right or not, because a script may sign a new one for each request.
+    pub fn of_token(token: &str) -> Self {
+        #[derive(Deserialize)]
+        struct Claims {
+            sub: String,
+        }
+        let claims = token
+            .split('.')
+            .nth(1)
+            .and_then(|part| URL_SAFE_NO_PAD.decode(part).ok());
+        match claims.and_then(|claims| serde_json::from_slice::<Claims>(&claims).ok()) {
+            Some(Claims { sub }) if !sub.is_empty() => Self::of(&sub),
+            _ => Self::of(token),
+        }
     }
 }
 
@@ -149,6 +167,18 @@ mod tests {
         assert_eq!(verdict(ErrorCode::OverQuota), Verdict::Limited);
         assert_eq!(verdict(ErrorCode::RateLimited), Verdict::Limited);
         assert_eq!(verdict(ErrorCode::BadSignature), Verdict::Refused);
+    }
+
+    #[test]
+    fn a_token_stands_for_its_user() {
+        let token = |claims: &str| format!("e30.{}.wrong", URL_SAFE_NO_PAD.encode(claims));
+        assert_eq!(
+            CallerId::of_token(&token(r#"{"sub":"7","iat":1}"#)),
+            CallerId::of("7")
+        );
+        for other in [token(r#"{"sub":""}"#), token("{}"), "opaque".into()] {
+            assert_eq!(CallerId::of_token(&other), CallerId::of(&other));
+        }
     }
 
     #[test]

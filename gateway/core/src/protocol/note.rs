@@ -30,7 +30,7 @@ impl Context<'_> {
 
     /// Notes a token before it is verified, so that status can tell one client from many.
     pub fn note_token(&mut self, token: &str) {
-        self.note(Note::Token(CallerId::of(token)));
+        self.note(Note::Token(CallerId::of_token(token)));
     }
 
     /// Notes what the client says about itself.

@@ -1,4 +1,5 @@
-//! One caller never speaks for an app: the refusals of one user or token count three times at most.
+//! One caller never speaks for an app: the refusals of one user or token count once for a risk, and three times
+//! at most for an outage.
 //!
 //! The exception is the outage of an app that serves nobody else, because its first user is then all that
 //! shows a wrong setting. An expired token shows none.
@@ -22,6 +23,14 @@ const ROWS_MAX: usize = 24;
 
 pub(super) type Counts = BTreeMap<Key, u64>;
 
+/// The requests of a tally that count.
+pub(super) struct Counted {
+    pub(super) for_risk: Counts,
+    /// For an outage of all gateways together.
+    pub(super) for_cluster: Counts,
+    pub(super) for_outage: Counts,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Callers {
     /// The times of the refusals that have counted, and that of the last one.
@@ -31,14 +40,13 @@ pub(super) struct Callers {
 }
 
 impl Callers {
-    /// The requests of a tally that count, and those that count for an outage. `clients`: the connections of an
-    /// app, or of all.
+    /// `clients`: the connections of an app, or of all.
     pub(super) fn without_repeats(
         &mut self,
         now: Timestamp,
         tally: Tally,
         clients: impl Fn(Option<&AppId>) -> u64,
-    ) -> (Counts, Counts) {
+    ) -> Counted {
         let Tally { mut all, by_caller } = tally;
         self.known
             .retain(|_, (_, last)| now.since(*last) < REMEMBERED);
@@ -60,13 +68,17 @@ impl Callers {
             (&key.0, key.1, key.2.verdict) != (&None, Operation::Connect, Verdict::Refused)
                 || !serves_others(None)
         });
-        let mut for_outage = all.clone();
+        let (mut for_risk, mut for_outage) = (all.clone(), all.clone());
         for ((key, caller), number) in by_caller {
             let Some(app) = &key.0 else { continue };
             let (counted, last) = self
                 .known
                 .entry((app.clone(), caller.id))
                 .or_insert((Vec::new(), now));
+            let first = number.min(counted.is_empty().into());
+            for_risk
+                .entry(key.clone())
+                .and_modify(|total| *total -= number - first);
             let new = number.min(COUNTED_MAX - counted.len() as u64);
             counted.extend((0..new).map(|_| now));
             *last = now;
@@ -77,9 +89,14 @@ impl Callers {
             }
             all.entry(key).and_modify(|total| *total -= number - new);
         }
-        all.retain(|_, number| *number > 0);
-        for_outage.retain(|_, number| *number > 0);
-        (all, for_outage)
+        for counts in [&mut for_risk, &mut all, &mut for_outage] {
+            counts.retain(|_, number| *number > 0);
+        }
+        Counted {
+            for_risk,
+            for_cluster: all,
+            for_outage,
+        }
     }
 
     pub(super) fn counted_within(&self, now: Timestamp, time: Duration) -> Vec<CallerRefusals> {
@@ -123,7 +140,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn only_many_callers_or_the_only_one_make_an_outage(callers in 1..8_u64, gateways in 1..9_usize, clients in 0..2_u64, is_stale: bool) {
+        fn only_many_callers_or_the_only_one_make_an_outage(callers in 1..14_u64, gateways in 1..9_usize, clients in 0..2_u64, is_stale: bool) {
             let key = ("shop".parse().ok(), Operation::Connect, ErrorCode::BadToken.into());
             let (now, mut tally) = (Timestamp(0), Tally::default());
             for attempt in 0..40 {
@@ -133,6 +150,9 @@ mod tests {
             let mut outcomes = Outcomes::default();
             outcomes.add(now, tally, |_| clients);
             let vitals = GatewayVitals { requests: outcomes.rows(), callers: outcomes.callers(now), ..GatewayVitals::default() };
+            let shown = outcomes.last_minute(key.0.as_ref().unwrap()).map(|row| row.count);
+            assert_eq!(shown.sum::<u64>(), 40);
+            assert_eq!(!outcomes.causes(Verdict::Refused).is_empty(), callers >= 10);
             let is_outage = callers >= 5 || clients == 0 && !is_stale;
             assert_eq!(!outcomes.all_refused(now).is_empty(), is_outage);
             assert_eq!(!all_refused_in(vec![vitals; gateways].iter()).is_empty(), callers >= 5);

@@ -37,6 +37,8 @@ pub struct Outcomes {
     period: Sum,
     minute: Sum,
     for_outage: Sum,
+    /// The last minute, also with the refusals that do not count for a condition.
+    complete: Sum,
     failed_at: Option<Timestamp>,
     callers: Callers,
 }
@@ -86,16 +88,15 @@ impl Outcomes {
     /// Takes the requests since the last call. Has to be called once a second. `clients`: the connections of
     /// an app, or of all.
     pub fn add(&mut self, now: Timestamp, tally: Tally, clients: impl Fn(Option<&AppId>) -> u64) {
-        let (tally, for_outage) = self.callers.without_repeats(now, tally, clients);
-        self.for_outage.add(now, REFUSALS_WITHIN, for_outage);
-        if tally
-            .keys()
-            .any(|(.., outcome)| outcome.verdict == Verdict::Failed)
-        {
+        self.complete.add(now, MINUTE, tally.all.clone());
+        if (tally.all.keys()).any(|(.., outcome)| outcome.verdict == Verdict::Failed) {
             self.failed_at = Some(now);
         }
-        self.period.add(now, PERIOD, tally.clone());
-        self.minute.add(now, MINUTE, tally);
+        let counted = self.callers.without_repeats(now, tally, clients);
+        self.period.add(now, PERIOD, counted.for_cluster);
+        self.minute.add(now, MINUTE, counted.for_risk);
+        self.for_outage
+            .add(now, REFUSALS_WITHIN, counted.for_outage);
     }
 
     /// The time since a request has failed by the cluster's fault.
@@ -192,7 +193,7 @@ impl Outcomes {
             Operation::Connect,
             proto::outcome::Outcome::FIRST,
         );
-        let rows = self.minute.total.range(first..);
+        let rows = self.complete.total.range(first..);
         rows.take_while(move |((of, ..), _)| of.as_ref() == Some(app))
             .filter_map(row)
     }
