@@ -98,7 +98,7 @@ fn a_shard_is_shown_with_its_leases_and_how_far_its_standbys_are() {
     shard.state = "serves".into();
     assert_eq!(
         print_shard(&shard),
-        "shard    9\nowner    n\nstate    serves\n\
+        "shard    9\nowner    n (incarnation 4)\nfence    11\nstate    serves\n\
          lease    not needed: this is the only node\n\
          channels 5, followed by gateways 6 times\nstandbys none\n"
     );
