@@ -74,11 +74,12 @@ impl Vitals {
 
     pub(super) fn report(&self, now: Timestamp, channels_behind: usize) -> GatewayVitals {
         let mut causes: BTreeMap<_, _> = self.outcomes.causes(Verdict::Failed);
-        let alarms = (
-            self.outcomes.all_refused(now),
-            self.outcomes.causes(Verdict::Refused),
-        );
-        assert_eq!(alarms, Default::default(), "noise raises no condition");
+        // All connections here are noise. Publishes are real, and an old format can refuse them.
+        let refused = self.outcomes.causes(Verdict::Refused);
+        let alarm = (self.outcomes.all_refused(now).into_values())
+            .chain(refused.into_values())
+            .find(|cause| !cause.contains("publishes") || cause.contains("connections"));
+        assert_eq!(alarm, None, "noise raises no condition");
         causes.extend(
             self.probes
                 .failing
