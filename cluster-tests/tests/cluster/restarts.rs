@@ -426,8 +426,11 @@ async fn nothing_is_served_without_a_majority_and_everything_resumes_with_one() 
     let event = json!({ "name": "e", "channel": channel, "data": "meanwhile" });
     let answer = post_event_to(&g1, &event).await?;
     assert_eq!(answer.status, 503, "{answer:?}");
-    let log = cluster.node("n1").log();
-    assert!(log.contains("this node has no leader"), "{log}");
+    eventually("no election has helped, and the log says so", async || {
+        let log = cluster.node("n1").log();
+        log.contains("this node has no leader").then_some(())
+    })
+    .await;
 
     for name in ["n2", "n3"] {
         cluster.add_node(name, &[]).await?;

@@ -42,7 +42,7 @@ async fn inspect_shows_the_state_of_a_dev_server() -> Result<()> {
     assert_eq!(invalid.status.code(), Some(64), "{invalid:?}");
     let shards = ask(&["inspect", "shards"]).await?;
     assert!(
-        shards.contains("1024 shards") && shards.contains("lowest fence"),
+        shards.contains("1024 shards") && shards.contains("without standby"),
         "{shards}"
     );
     let rows = shards.lines().filter(|line| line.starts_with("dev "));
