@@ -48,7 +48,7 @@ impl std::ops::Add for Usage {
     }
 }
 
-/// A name that nobody can guess.
+/// An unpredictable name.
 fn random_name() -> String {
     format!("dunlin-{:016x}", proto::random::number())
 }

@@ -1,7 +1,7 @@
 //! One caller never speaks for an app: the refusals of one user or token count once for a risk, and three times
 //! at most for an outage.
 //!
-//! The exception is the outage of an app that serves nobody else, because its first user is then all that
+//! The exception is the outage of an app without other clients, because its first user is then all that
 //! shows a wrong setting. An expired token shows none.
 
 use std::collections::{BTreeMap, VecDeque};
