@@ -175,6 +175,7 @@ fix:
 	cd cluster-tests/clients && npm run --silent fix
 	UPDATE_REFERENCE=1 node --test cluster-tests/clients/tested-page.test.mjs cluster-tests/clients/guides/examples.test.mjs
 	UPDATE_REFERENCE=1 $(MAKE) only TESTS='docs:: guarantees:: clients::the_helm_chart'
+	UPDATE_REFERENCE=1 cargo test $(workspace) --lib openapi::
 
 cargo-profiling = cargo --config .cargo/profiling.toml
 

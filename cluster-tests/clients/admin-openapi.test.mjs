@@ -4,7 +4,6 @@
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import { readFileSync, readdirSync } from "node:fs";
 import { createServer } from "node:http";
 import { test } from "node:test";
 import { checkDescription, description, faults, ofText } from "./openapi.mjs";
@@ -88,17 +87,8 @@ async function change(id, values = {}, options = {}) {
 
 test("the description is valid OpenAPI", () => checkDescription("admin-openapi.json"));
 
-// The router cannot list its routes, so the paths come from the source code.
-test("every path and method of the router is described", async () => {
-  const folder = new URL("../../dunlin/admin/src/", import.meta.url);
-  const files = readdirSync(folder, { recursive: true }).filter((name) => name.endsWith(".rs") && !name.includes("tests"));
-  const code = files.map((name) => readFileSync(new URL(name, folder), "utf8")).join("");
-  const unreadable = code.match(/\.(nest\w*|route_service)\(|\.route\(\s*[^"\s]+/g);
-  assert.deepEqual(unreadable, [".route(path,"], "only the files of the dashboard have computed paths");
-  const routed = [...code.matchAll(/\.route\(\s*"(.*?)"/g)].map(([, path]) => path);
-  const assets = [...code.matchAll(/file!\(.*, "(.*\/)?.*"\)/g)].map(([, below = ""]) => `/dashboard/${below}{file}`);
+test("every path has the methods that are described", async () => {
   // `/ready` belongs to the address of --metrics-listen.
-  assert.deepEqual(new Set([...Object.keys(api.paths), "/ready"]), new Set([...routed, ...assets]));
   assert.equal((await fetch(`http://${admins.n2}/ready`)).status, 404);
   for (const [path, methods] of Object.entries(api.paths)) {
     const file = path.includes("screens") ? "apps.js" : "main.js";

@@ -23,13 +23,13 @@ use proto::shard::{SHARDS_DEFAULT, ShardMap};
 use proto::time::UnixTime;
 use proto_bus::MemoryBus;
 use proto_bus::conditions::{self, of_nodes};
-use serde_json::json;
 use tokio::sync::{mpsc, watch};
 
 use crate::process::{Signals, report_end};
 use crate::roles::gateway::Options;
 use crate::roles::node::PreparedNode;
 use crate::roles::{self, Host};
+use admin_core::wire::api::process::Status;
 
 /// Time for publications that were accepted before the stop began.
 const LAST_PUBLICATIONS: Duration = Duration::from_millis(100);
@@ -111,12 +111,13 @@ impl<C: AppsConfig> CombinedServer<'_, C> {
             tokio::spawn(crate::dev::report_leniency(started.part.apps.clone()));
         }
 
-        let status = json!({
-            "mode": me.id.as_str(),
-            "name": me.id.as_str(),
-            "cluster": cluster.to_string(),
-            "listen": address.to_string(),
-        });
+        let status = Status {
+            mode: me.id.to_string(),
+            name: me.id.to_string(),
+            cluster: Some(cluster.to_string()),
+            listen: Some(address.to_string()),
+            ..Status::default()
+        };
         let inspector = Arc::new(started.gateway.inspector.clone());
         let mut admin = host.admin(self.role, status, readiness(serves.clone()), inspector);
         admin.errands.set_configuration(config);

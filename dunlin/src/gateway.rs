@@ -17,13 +17,13 @@ use gateway::core::edge::ClusterChange;
 use proto::id::{GatewayRef, Incarnation};
 use proto::time::UnixTime;
 use proto_bus::BusHandle;
-use serde_json::json;
 use tokio::signal::unix::SignalKind;
 use tokio::sync::{mpsc, watch};
 
 use crate::process::{self, Signals, report_end};
 use crate::roles::Host;
 use crate::roles::gateway::{Options, failed, place, start};
+use admin_core::wire::api::process::Status;
 
 pub(crate) fn run(flags: &Flags<Gateway>, variables: &Variables) -> Result<(), Failure> {
     let (config, source) = Source::open(flags)?;
@@ -77,13 +77,14 @@ async fn serve(
         place(&config.server, &config.clients, address),
         host.admin_address,
     ));
-    let status = json!({
-        "mode": "gateway",
-        "name": config.name.as_str(),
-        "cluster_name": config.bus.cluster.as_str(),
-        "bus": config.bus.bus.to_string(),
-        "listen": address.to_string(),
-    });
+    let status = Status {
+        mode: "gateway".into(),
+        name: config.name.to_string(),
+        cluster_name: Some(config.bus.cluster.to_string()),
+        bus: Some(config.bus.bus.to_string()),
+        listen: Some(address.to_string()),
+        ..Status::default()
+    };
     let ready = readiness(bus, started.gateway.ready.clone(), shutdown);
     let inspector = Arc::new(started.gateway.inspector.clone());
     let mut admin = host.admin(Role::Gateway, status, ready, inspector);

@@ -25,12 +25,12 @@ use proto::senders::OwnCluster;
 use proto::shard::ShardId;
 use proto_bus::BusHandle;
 use proto_bus::conditions::{self, of_nodes};
-use serde_json::json;
 use tokio::sync::{mpsc, watch};
 
 use crate::process::{self, Signals, report_end};
 use crate::roles::Host;
 use crate::roles::node::{PreparedNode, cluster_metrics, failed};
+use admin_core::wire::api::process::Status;
 
 /// What happens to the shards that a stopping node has not handed over.
 const REMAINING_SHARDS: &str = "standbys take over the remaining shards; those that only this node has go into its checkpoint, and the cluster waits a minute for it to return";
@@ -90,15 +90,16 @@ async fn serve(
         workers,
         &config.memory,
     )?;
-    let status = json!({
-        "mode": "node",
-        "name": config.name.as_str(),
-        "cluster_name": config.bus.cluster.as_str(),
-        "bus": config.bus.bus.to_string(),
-        "quic": membership.address,
-        "machine": config.machine,
-        "revision": config.revision,
-    });
+    let status = Status {
+        mode: "node".into(),
+        name: config.name.to_string(),
+        cluster_name: Some(config.bus.cluster.to_string()),
+        bus: Some(config.bus.bus.to_string()),
+        quic: Some(membership.address.to_string()),
+        machine: Some(config.machine.clone()),
+        revision: Some(config.revision.clone()),
+        ..Status::default()
+    };
     let ready = readiness(&member, bus, shutdown.clone());
     let events = journal::load(&config.storage.data);
     let absence = journal::Absence::after(&events);

@@ -13,6 +13,7 @@ pub(crate) mod node;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use admin_core::wire::api::process::Status;
 use dunlin_admin::reporter::Parts;
 use dunlin_admin::telemetry::{self, Exporter};
 use dunlin_admin::{Admin, Inspect, Readiness, Role};
@@ -21,7 +22,6 @@ use dunlin_config::Server;
 use dunlin_config::exit::{Exit, Failure};
 use dunlin_config::tokens::Tokens;
 use prometheus::Registry;
-use serde_json::Value;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -88,12 +88,12 @@ impl<'a> Host<'a> {
     pub(crate) fn admin(
         &self,
         role: Role,
-        mut status: Value,
+        mut status: Status,
         ready: Readiness,
         inspector: Arc<dyn Inspect>,
     ) -> Admin {
-        status["version"] = env!("CARGO_PKG_VERSION").into();
-        status["commit"] = crate::COMMIT.into();
+        status.version = env!("CARGO_PKG_VERSION").into();
+        status.commit = crate::COMMIT.into();
         Admin {
             tokens: self.tokens.clone(),
             content_token: None,

@@ -132,8 +132,9 @@ impl ChannelKind {
 }
 
 /// The name of a channel inside an app.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, schemars::JsonSchema)]
 #[serde(transparent)]
+#[schemars(inline, description = "")]
 pub struct ChannelName(Arc<str>);
 
 /// Why a text is not a channel name.

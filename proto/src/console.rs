@@ -6,6 +6,7 @@ use core::net::IpAddr;
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::channel::{self, ChannelKey};
@@ -49,7 +50,7 @@ pub enum Subject {
 }
 
 /// An open connection.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Connection {
     /// The text of its [`ConnectionId`].
@@ -88,7 +89,7 @@ pub struct Connection {
 
 /// How far a connection has got in a channel. The publications after `from` and up to `written`
 /// were written to its socket. Those after `queued` were not.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Subscription {
     /// The channel.
@@ -103,12 +104,15 @@ pub struct Subscription {
     pub has_past: bool,
     /// The position of its acknowledgement, or of its last gap.
     #[serde(with = "as_text")]
+    #[schemars(with = "Option<String>")]
     pub from: Option<Position>,
     /// The last position that may have entered the queue.
     #[serde(with = "as_text")]
+    #[schemars(with = "Option<String>")]
     pub queued: Option<Position>,
     /// The last position that has left the queue for certain.
     #[serde(with = "as_text")]
+    #[schemars(with = "Option<String>")]
     pub written: Option<Position>,
     /// When it was at `from`, rounded up. Version 0.2.0 does not report it.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -119,8 +123,9 @@ pub struct Subscription {
 }
 
 /// The state of a subscription.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
+#[schemars(rename = "SubscriptionState")]
 pub enum State {
     /// It is not acknowledged yet.
     #[default]
@@ -132,8 +137,11 @@ pub enum State {
 }
 
 /// The kinds of events.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "snake_case")]
+#[schemars(rename = "ClientEventKind")]
 pub enum Kind {
     /// A client was admitted.
     #[default]
@@ -159,8 +167,11 @@ pub enum Kind {
 }
 
 /// What was refused.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "snake_case")]
+#[schemars(rename = "ClientOperation")]
 pub enum Operation {
     /// A connection.
     Connect,
@@ -175,8 +186,9 @@ pub enum Operation {
 }
 
 /// An entry of a record or a trace. Each kind has only some of the members.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(rename = "ClientEvent")]
 pub struct Event {
     /// When it happened.
     pub at: u64,
@@ -188,6 +200,7 @@ pub struct Event {
     pub app: Option<AppId>,
     /// The client.
     #[serde(with = "as_text")]
+    #[schemars(with = "Option<String>")]
     pub connection: Option<ConnectionId>,
     /// The users that the client had proved to be.
     pub users: Vec<Arc<str>>,
@@ -197,9 +210,11 @@ pub struct Event {
     pub channel: Option<Arc<str>>,
     /// Of a message, an acknowledgement or the end of a gap.
     #[serde(with = "as_text")]
+    #[schemars(with = "Option<String>")]
     pub position: Option<Position>,
     /// The last position before a gap.
     #[serde(with = "as_text")]
+    #[schemars(with = "Option<String>")]
     pub previous: Option<Position>,
     /// What was refused.
     pub operation: Option<Operation>,

@@ -6,6 +6,7 @@ use std::num::NonZeroU16;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use crate::console::Operation;
@@ -18,8 +19,11 @@ const KEYS_MAX: usize = 4_096;
 const CALLERS_MAX: usize = 256;
 
 /// How a request has ended, the worst first.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "snake_case")]
+#[schemars(rename = "Outcome")]
 pub enum Verdict {
     /// It was refused or timed out, and the cluster is at fault.
     Failed,

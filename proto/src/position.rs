@@ -3,6 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::id::ClusterUuid;
@@ -141,7 +142,7 @@ impl FromStr for Position {
 }
 
 /// Why the publications after a position are not available.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 pub enum GapReason {
     /// They have left the history.
     #[serde(rename = "expired")]

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::app::{Secret, plain_text};
@@ -11,9 +12,10 @@ use crate::id::AppId;
 pub mod masking;
 
 /// The kinds of events, with Pusher's names.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[expect(missing_docs, reason = "docs/protocol/webhooks.md has the events")]
+#[schemars(rename = "WebhookKind")]
 pub enum Kind {
     ChannelOccupied,
     ChannelVacated,
@@ -106,7 +108,7 @@ pub struct Endpoint {
 }
 
 /// The state of a job: the delivery of one event to one endpoint.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum JobState {
     /// Not tried yet, or behind another job.
@@ -118,7 +120,7 @@ pub enum JobState {
 }
 
 /// Selects jobs. All fields that are set must match.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[expect(missing_docs, reason = "the names say it")]
 pub struct JobFilter {
@@ -140,7 +142,8 @@ pub enum JobAction {
 }
 
 /// How an attempt has ended.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "WebhookResponse")]
 pub struct Response {
     /// `None`: the endpoint has not answered.
     pub status: Option<u16>,
@@ -177,7 +180,7 @@ impl Response {
 }
 
 /// The jobs of a node, or of all nodes.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Jobs {
     /// How many jobs the filter finds.
     pub found: u64,
@@ -188,7 +191,7 @@ pub struct Jobs {
 }
 
 /// A job, for operators.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[expect(missing_docs, reason = "the names say it")]
 pub struct JobInfo {
     pub id: String,
@@ -206,7 +209,7 @@ pub struct JobInfo {
 }
 
 /// An endpoint, for operators.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[expect(missing_docs, reason = "the names say it")]
 pub struct EndpointInfo {
     pub app: AppId,

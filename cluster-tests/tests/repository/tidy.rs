@@ -338,7 +338,7 @@ fn one_module_of_a_crate_has_what_differs_between_systems() {
 #[test]
 fn each_layer_of_the_admin_core_uses_only_earlier_ones() {
     let layers = [
-        "text", "wire", "stats", "events", "status", "console", "actions",
+        "text", "wire", "stats", "events", "status", "console", "actions", "routes",
     ];
     for (place, layer) in layers.iter().enumerate() {
         let folder = format!("dunlin/admin/core/src/{layer}");

@@ -11,11 +11,13 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use admin_core::routes::Parameter;
+use admin_core::wire::api::Error;
 use axum::extract::{Request, State};
 use axum::http::header::{AUTHORIZATION, HOST, ORIGIN, WWW_AUTHENTICATE};
-use axum::http::{HeaderMap, StatusCode, Uri};
+use axum::http::{HeaderMap, Uri};
 use axum::middleware::Next;
-use axum::response::{IntoResponse, Json, Response};
+use axum::response::{IntoResponse, Response};
 use dunlin_config::content_token::ContentToken;
 use dunlin_config::host_name::HostName;
 use dunlin_config::tokens::{Holder, Refusal, Scope};
@@ -23,9 +25,9 @@ use gateway::rebinding::is_rebindable;
 use proto::channel::{Alphabet, ChannelKey, ChannelKind, ChannelName};
 use proto::console::hidden_name;
 use proto::id::AppId;
-use serde_json::json;
 
-use super::{Admin, ErrorResponse, Role};
+use super::router::EarlyResponse;
+use super::{Admin, Role};
 
 /// Has the form of `Authorization`.
 const OWN_HEADER: &str = "x-dunlin-authorization";
@@ -118,7 +120,7 @@ impl Admin {
 }
 
 pub(super) async fn guard(
-    State((admin, scope)): State<(Admin, Scope)>,
+    State((admin, scope, parameters)): State<(Admin, Scope, &'static [Parameter])>,
     mut request: Request,
     next: Next,
 ) -> Response {
@@ -126,9 +128,9 @@ pub(super) async fn guard(
         Ok(holder) => {
             let may_read = holder.may(Scope::ContentRead) || !asks_for_user(request.uri());
             if let Err(refusal) = admin.check_content(may_read, "a channel that names a user") {
-                return ErrorResponse::from(refusal).into_response();
+                return EarlyResponse::from(refusal).into_response();
             }
-            request.extensions_mut().insert(holder);
+            request.extensions_mut().insert((holder, parameters));
             next.run(request).await
         }
         Err(cause) => refuse(cause, request.headers(), scope),
@@ -190,11 +192,10 @@ fn refuse(cause: Cause, headers: &HeaderMap, scope: Scope) -> Response {
                 .into(),
         ),
     };
-    let status = if cause == Cause::Scope || headers.contains_key(OWN_HEADER) {
-        StatusCode::FORBIDDEN
-    } else {
-        StatusCode::UNAUTHORIZED
+    let is_forbidden = cause == Cause::Scope || headers.contains_key(OWN_HEADER);
+    let error = Error {
+        cause: Some(name),
+        ..(if is_forbidden { 403 } else { 401 }, error).into()
     };
-    let body = json!({ "error": error, "status": status.as_u16(), "cause": name });
-    (status, [(WWW_AUTHENTICATE, "Bearer")], Json(body)).into_response()
+    ([(WWW_AUTHENTICATE, "Bearer")], EarlyResponse::from(error)).into_response()
 }

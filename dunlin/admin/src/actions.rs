@@ -12,34 +12,33 @@ use std::time::Duration;
 
 use admin_core::actions::plans::{Action, Preview};
 use admin_core::console::Evidence;
+use admin_core::wire::api::Error;
 use admin_core::wire::api::plan::Plan;
 use admin_core::wire::entry::{Entry, EventDetails};
 use admin_core::wire::errand::Errand;
 use admin_core::wire::errand::Inquiry;
 use admin_core::wire::messages::Order;
 use apps_core::edit::{Refusal, Settings};
-use axum::extract::{FromRequest, Request};
-use axum::http::StatusCode;
-use axum::response::{IntoResponse, Json, Response};
+use axum::extract::{FromRequest, FromRequestParts, Request};
+use axum::response::Json;
 use bytes::Bytes;
-use dunlin_config::tokens::Holder;
 use node::core::cluster::placement::requests::PlacementRequest;
 use proto::console::Subject;
 use proto::inspection::{Answer, Question};
 use proto::subject::Address;
 use proto::time::UnixTime;
 use serde::Deserialize;
-use serde_json::json;
 
 use super::inspect::answer;
-use super::{Admin, Role, problem};
+use super::parameters::Call;
+use super::router::EarlyResponse;
+use super::{Admin, Role};
 use crate::errands;
 
 /// A request for a change.
 pub(super) struct Change {
-    pub(super) admin: Admin,
+    pub(super) call: Call,
     pub(super) body: ChangeBody,
-    by: String,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -64,97 +63,77 @@ impl Step {
         self.plan || self.expect.is_some()
     }
 
-    /// The plan, or the refusal of its confirmation. `None`: the action is to be done.
-    pub(super) fn respond(&self, plan: &Plan) -> Option<Response> {
+    /// Fails with the plan, or with the refusal of its confirmation, unless the action is to be done.
+    pub(super) fn check(&self, plan: Plan) -> Result<(), EarlyResponse> {
         if self.plan {
-            return Some(Json(plan).into_response());
+            return Err(EarlyResponse::of(Json(plan)));
         }
-        let error = plan.refusal(self.expect.as_ref()?)?;
-        let body = json!({ "error": error, "status": 409, "plan": plan });
-        Some((StatusCode::CONFLICT, Json(body)).into_response())
+        let Some(why) = self.expect.as_ref().and_then(|expect| plan.refusal(expect)) else {
+            return Ok(());
+        };
+        let mut error = Error::from((409, why.to_owned()));
+        error.plan = Some(plan.into());
+        Err(error.into())
     }
 }
 
 impl FromRequest<Admin> for Change {
-    type Rejection = Response;
+    type Rejection = EarlyResponse;
 
-    async fn from_request(request: Request, admin: &Admin) -> Result<Self, Response> {
-        let (by, text) = read(request).await?;
+    async fn from_request(request: Request, admin: &Admin) -> Result<Self, EarlyResponse> {
+        let (call, text) = read(request, admin).await?;
         // Any other body is ignored. A mistyped request for a plan must not be carried out.
-        let body = if ["{", "plan", "expect"]
-            .iter()
-            .any(|sign| text.contains(sign))
-        {
-            serde_json::from_str(&text).map_err(|error| {
-                problem(
-                    StatusCode::BAD_REQUEST,
-                    format!("expected JSON such as {{\"plan\": true}}: {error}"),
-                )
-            })?
-        } else {
-            ChangeBody::default()
-        };
-        Ok(Self {
-            admin: admin.clone(),
-            body,
-            by,
-        })
+        let signs = ["{", "plan", "expect"];
+        let is_json = signs.iter().any(|sign| text.contains(sign));
+        let body = serde_json::from_str(if is_json { &text } else { "{}" });
+        let body = body.map_err(|error| {
+            (
+                400,
+                format!("expected JSON such as {{\"plan\": true}}: {error}"),
+            )
+        })?;
+        Ok(Self { call, body })
     }
 }
 
 impl Change {
     /// Answers with the plan of an action, or awaits `perform` and records its success.
-    pub(super) async fn run(
+    pub(super) async fn run<R>(
         &self,
         action: Action,
-        perform: impl Future<Output = Response>,
-    ) -> Response {
-        let Self { admin, body, by } = self;
-        if body.step.needs_plan() {
+        perform: impl Future<Output = Result<R, impl Into<EarlyResponse>>>,
+    ) -> Result<R, EarlyResponse> {
+        let (admin, by, step) = (&self.call.admin, &self.call.holder.name, &self.body.step);
+        if step.needs_plan() {
             let preview = preview(admin, &action).await;
-            let plan = admin.with_view(|seen| action.plan(seen, preview)).await;
-            if let Some(response) = body.step.respond(&plan) {
-                return response;
-            }
+            step.check(admin.with_view(|seen| action.plan(seen, preview)).await)?;
         }
         // Before its consequences.
         let entry = Entry {
             at: UnixTime::now(),
             what: action.journal_entry(by),
         };
-        let response = perform.await;
-        if response.status().is_success() {
-            tracing::info!(by, ?action, "an operator has changed the cluster");
-            record(admin, entry);
-        }
-        response
+        let result = perform.await.map_err(Into::into)?;
+        tracing::info!(by, ?action, "an operator has changed the cluster");
+        record(admin, entry);
+        Ok(result)
     }
 }
 
 /// A request for a change whose body is a JSON object, or empty.
 pub(super) struct ChangeRequest {
-    pub(super) admin: Admin,
+    pub(super) call: Call,
     pub(super) body: Settings,
-    by: String,
 }
 
 impl FromRequest<Admin> for ChangeRequest {
-    type Rejection = Response;
+    type Rejection = EarlyResponse;
 
-    async fn from_request(request: Request, admin: &Admin) -> Result<Self, Response> {
-        let (by, text) = read(request).await?;
+    async fn from_request(request: Request, admin: &Admin) -> Result<Self, EarlyResponse> {
+        let (call, text) = read(request, admin).await?;
         let body = serde_json::from_str(if text.trim().is_empty() { "{}" } else { &text });
-        let body = body.map_err(|error| {
-            problem(
-                StatusCode::BAD_REQUEST,
-                format!("expected a JSON object: {error}"),
-            )
-        })?;
-        Ok(Self {
-            admin: admin.clone(),
-            body,
-            by,
-        })
+        let body = body.map_err(|error| (400, format!("expected a JSON object: {error}")))?;
+        Ok(Self { call, body })
     }
 }
 
@@ -169,38 +148,26 @@ impl ChangeRequest {
 
     /// Records what the sender has done.
     pub(super) fn record(&self, did: String) {
-        tracing::info!(by = self.by, "an operator has {did}");
-        let what = EventDetails::Acted {
-            by: self.by.clone(),
-            did,
-            subject: String::new(),
-        };
-        record(
-            &self.admin,
-            Entry {
-                at: UnixTime::now(),
-                what,
-            },
-        );
+        let by = self.call.holder.name.clone();
+        tracing::info!(by, "an operator has {did}");
+        let (at, subject) = (UnixTime::now(), String::new());
+        let what = EventDetails::Acted { by, did, subject };
+        record(&self.call.admin, Entry { at, what });
     }
 }
 
-/// The name of the sender, and the body.
-async fn read(request: Request) -> Result<(String, String), Response> {
+/// The head of a request, and its body.
+async fn read(request: Request, admin: &Admin) -> Result<(Call, String), EarlyResponse> {
     const PATIENCE: Duration = Duration::from_secs(10);
-    let holder = request.extensions().get::<Holder>();
-    let by = holder.map(|holder| holder.name.clone()).unwrap_or_default();
-    let bytes = tokio::time::timeout(PATIENCE, Bytes::from_request(request, &())).await;
-    let bytes = bytes.map_err(|_| {
-        problem(
-            StatusCode::REQUEST_TIMEOUT,
-            "the body has not arrived in time".into(),
-        )
-    })?;
-    let bytes = bytes.map_err(IntoResponse::into_response)?;
+    let (mut parts, body) = request.into_parts();
+    let call = Call::from_request_parts(&mut parts, admin).await?;
+    let reading = Bytes::from_request(Request::from_parts(parts, body), &());
+    let bytes = tokio::time::timeout(PATIENCE, reading).await;
+    let bytes = bytes.map_err(|_| (408, "the body has not arrived in time".to_owned()))?;
+    let bytes = bytes.map_err(EarlyResponse::of)?;
     // Bytes that are no text must not count as an empty body.
     let text = proto::text::decode(&bytes).unwrap_or("\u{fffd}".into());
-    Ok((by, text.into_owned()))
+    Ok((call, text.into_owned()))
 }
 
 fn record(admin: &Admin, entry: Entry) {

@@ -1,14 +1,10 @@
 //! `/admin/apps`: lists apps, and changes those that the cluster stores.
 
 use admin_core::actions::app_plan;
+use admin_core::routes;
 use admin_core::wire::api::plan::Plan;
 use admin_core::wire::api::usage::{AppRange, Usage};
 use apps_core::edit::{Edit, Refusal, Settings};
-use axum::Router;
-use axum::extract::{Path, State};
-use axum::http::StatusCode;
-use axum::response::{IntoResponse, Json, Response};
-use axum::routing::{get, post};
 use dunlin_apps::{CLUSTER, Listing};
 use dunlin_config::app::AppConfig;
 use proto::app::centrifuge::TABLE_REMOVED;
@@ -18,27 +14,26 @@ use proto::id::AppId;
 use serde_json::{Value, json};
 
 use super::actions::ChangeRequest;
-use super::{Admin, ErrorResponse, NOT_A_NODE, problem, usage};
+use super::parameters::Call;
+use super::router::{EarlyResponse, Routes};
+use super::{Admin, NOT_A_NODE, usage};
+use admin_core::wire::api::apps::{AppChange, Apps};
 
 /// How often a change is made again because another one came first.
 const ATTEMPTS: usize = 50;
 const STARTING: &str = "this node is starting; try again";
 
-pub(super) fn reading() -> Router<Admin> {
-    Router::new().route("/admin/apps", get(list))
+pub(super) fn add_to(router: &mut Routes) {
+    router.json(&routes::LIST_APPS, list);
+    router.json(&routes::ADD_APP, add);
+    router.json(&routes::CHANGE_APP, change);
 }
 
-pub(super) fn changing() -> Router<Admin> {
-    Router::new()
-        .route("/admin/apps", post(add))
-        .route("/admin/apps/{id}/{verb}", post(change))
-}
-
-async fn list(State(admin): State<Admin>) -> Response {
-    match listing(&admin) {
-        Some(listed) => Json(json!(listed)).into_response(),
-        None => problem(StatusCode::SERVICE_UNAVAILABLE, STARTING.into()),
-    }
+async fn list(call: Call) -> Result<Apps, Refusal> {
+    let Listing { apps, problems } = listing(&call.admin).ok_or((503, STARTING.to_owned()))?;
+    // The configuration decides which keys are shown, and masks the secrets.
+    let apps = serde_json::from_value(json!(apps)).map_err(|error| (500, error.to_string()))?;
+    Ok(Apps { apps, problems })
 }
 
 /// A gateway knows all sources. A node knows the stored apps, once it has started.
@@ -53,23 +48,28 @@ pub(super) fn listing(admin: &Admin) -> Option<Listing> {
     })
 }
 
-async fn add(request: ChangeRequest) -> Response {
+async fn add(request: ChangeRequest) -> Result<AppChange, EarlyResponse> {
     let id = match request.body.get("id") {
         Some(Value::String(id)) => id.clone(),
         Some(Value::Number(id)) => id.to_string(),
         _ => String::new(),
     };
-    change(Path((id, "add".into())), request).await
+    perform(&id, "add", request).await
 }
 
-async fn change(Path((id, verb)): Path<(String, String)>, request: ChangeRequest) -> Response {
-    let response = perform(&id, &verb, request).await;
-    response.map_err(ErrorResponse::from).into_response()
+async fn change(request: ChangeRequest) -> Result<AppChange, EarlyResponse> {
+    let [id, verb] = ["id", "verb"].map(|name| request.call.in_path(name).to_owned());
+    perform(&id, &verb, request).await
 }
 
-async fn perform(id: &str, verb: &str, mut request: ChangeRequest) -> Result<Response, Refusal> {
+async fn perform(
+    id: &str,
+    verb: &str,
+    mut request: ChangeRequest,
+) -> Result<AppChange, EarlyResponse> {
     let step = request.take_step()?;
     let tenants = request
+        .call
         .admin
         .tenants
         .as_ref()
@@ -82,11 +82,11 @@ async fn perform(id: &str, verb: &str, mut request: ChangeRequest) -> Result<Res
             prefix: id.to_string(),
             ..AppRange::default()
         };
-        used = usage::of_cluster(&request.admin, range).await?;
+        used = usage::of_cluster(&request.call.admin, range).await?;
     }
     for _ in 0..ATTEMPTS {
         let catalog = tenants.catalog().ok_or((503, STARTING.to_owned()))?;
-        let prepared = prepare(&request.admin, &catalog, &id, edit.clone());
+        let prepared = prepare(&request.call.admin, &catalog, &id, edit.clone());
         let says = match &prepared {
             Ok((_, app)) => {
                 let is_enabled = app.as_ref().is_some_and(|app| app.enabled);
@@ -99,7 +99,7 @@ async fn perform(id: &str, verb: &str, mut request: ChangeRequest) -> Result<Res
                 }));
                 Ok(says)
             }
-            Err(invalid @ (400, _)) => return Err(invalid.clone()),
+            Err(invalid @ (400, _)) => return Err(invalid.clone().into()),
             Err((_, why)) => Err(format!("Not possible: {}.", why.trim_end_matches('.'))),
         };
         // The change is stored only on top of this catalog, so the plan holds until then.
@@ -108,17 +108,16 @@ async fn perform(id: &str, verb: &str, mut request: ChangeRequest) -> Result<Res
             .get(&id)
             .and_then(|entry| entry.settings.as_ref());
         let state = (&id, verb, &request.body, known.map(|text| text.0.expose()));
-        if let Some(response) = step.respond(&Plan::of(says, state)) {
-            return Ok(response);
-        }
+        step.check(Plan::of(says, state))?;
         let (change, app) = prepared?;
         if let Some(SideEffect::SecondTable(first)) = side_effect(&catalog, &id, app.as_ref())
-            && let Some(pinning) = pin_bare_paths(&request.admin, &catalog, &first).await?
+            && let Some(pinning) = pin_bare_paths(&request.call.admin, &catalog, &first).await?
         {
             tenants.change(pinning).await.map_err(|why| (503, why))?;
             continue;
         }
         let mut own = request
+            .call
             .admin
             .apps
             .iter()
@@ -130,12 +129,15 @@ async fn perform(id: &str, verb: &str, mut request: ChangeRequest) -> Result<Res
         }) || change.entry.declared.is_some();
         if tenants.change(change).await.map_err(|why| (503, why))? {
             request.record(format!("{} app {id}", edit.done()));
-            let key = app.map(|app| app.key);
-            let answer = json!({ "id": id, "key": key, "secret": edit.new_secret(), "overridden": is_overridden });
-            return Ok(Json(answer).into_response());
+            return Ok(AppChange {
+                id,
+                key: app.map(|app| app.key),
+                overridden: is_overridden,
+                secret: edit.new_secret().cloned(),
+            });
         }
     }
-    Err((503, "other changes keep coming first; try again".into()))
+    Err((503, "other changes keep coming first; try again".into()).into())
 }
 
 /// What a change does beyond the keys that it names.

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use admin_core::console::bundle::{self, Description, FOLDER};
+use admin_core::routes;
 use admin_core::wire::errand::Errand;
 use apps_core::edit::Refusal;
 use axum::extract::State;
@@ -15,12 +16,17 @@ use proto::inspection::Question;
 use serde_json::json;
 use tokio::task::spawn_blocking;
 
-use super::{Admin, ErrorResponse, apps, errands};
+use super::router::{EarlyResponse, Routes};
+use super::{Admin, apps, errands};
 
 /// Maximum time for the replies of the other processes.
 const PATIENCE: Duration = Duration::from_secs(4);
 
-pub(super) async fn download(State(admin): State<Admin>) -> Result<Response, ErrorResponse> {
+pub(super) fn add_to(router: &mut Routes) {
+    router.other(&routes::SUPPORT_BUNDLE, download);
+}
+
+async fn download(State(admin): State<Admin>) -> Result<Response, EarlyResponse> {
     let Ok(_permit) = admin.errands.bundling.try_acquire() else {
         return Err((
             503,
@@ -69,7 +75,7 @@ pub(super) async fn download(State(admin): State<Admin>) -> Result<Response, Err
 pub(super) async fn describe(admin: &Admin) -> Result<Description, Refusal> {
     let admin = admin.clone();
     let describing = spawn_blocking(move || {
-        let (mut process, not_ready) = (admin.status.clone(), (admin.ready)().err());
+        let (mut process, not_ready) = (json!(admin.status), (admin.ready)().err());
         process["format"] = u8::from(admin.format()).into();
         process["not_ready"] = json!(not_ready);
         let apps = apps::listing(&admin).unwrap_or_default().apps;

@@ -3,51 +3,41 @@
 
 pub(super) mod owners;
 
-use admin_core::wire::api::channels::{ChannelList, HistorySearch, TestEvent};
+use admin_core::routes;
+use admin_core::wire::api::channels::{
+    ChannelList, History, HistorySearch, MemberList, Receipt, TestEvent,
+};
+use admin_core::wire::errand::Errand;
 use admin_core::wire::errand::Inquiry;
-use admin_core::wire::errand::{Errand, not_understood};
-use axum::extract::{RawQuery, State};
-use axum::response::{IntoResponse, Json, Response};
-use axum::routing::{get, post};
-use axum::{Extension, Router};
-use dunlin_config::tokens::{Holder, Scope};
+use apps_core::edit::Refusal;
 use proto::channel::ChannelKey;
 use proto::content::EVENT_BYTES_MAX;
 use proto::id::AppId;
 use proto::inspection::Question;
+use serde::de::DeserializeOwned;
 
 use super::access::names_user;
 use super::actions::ChangeRequest;
-use super::errands::{QUICK, ask, ask_all, gateway_of, peers};
-use super::parameters::Parameters;
-use super::{Admin, ErrorResponse, NOT_A_NODE, Role};
+use super::errands::{QUICK, ask, ask_all, gateway_of, parse, peers};
+use super::parameters::Call;
+use super::router::{EarlyResponse, Routes};
+use super::{Admin, NOT_A_NODE, Role};
 
-pub(super) fn reading() -> Router<Admin> {
-    Router::new()
-        .route("/admin/channels", get(list))
-        .route("/admin/channel/members", get(members))
-        .route("/admin/channel/history", get(history))
+pub(super) fn add_to(router: &mut Routes) {
+    router.json(&routes::LIST_CHANNELS, list);
+    router.json(&routes::MEMBERS, members);
+    router.json(&routes::HISTORY, history);
+    router.json(&routes::PUBLISH, publish);
 }
 
-pub(super) fn changing() -> Router<Admin> {
-    Router::new().route("/admin/channel/publish", post(publish))
-}
-
-async fn list(
-    State(admin): State<Admin>,
-    Extension(holder): Extension<Holder>,
-    RawQuery(query): RawQuery,
-) -> Result<Response, ErrorResponse> {
-    let given = Parameters::of_query(query.as_deref(), &["app", "prefix", "after", "limit"])?;
+async fn list(call: Call) -> Result<ChannelList, Refusal> {
+    let given = call.query()?;
     let app: AppId = given.required("app")?;
     // Timelines are named after accounts.
     if app == proto::mastodon::app() {
-        admin.check_content(
-            holder.may(Scope::ContentRead),
-            "the list of Mastodon's timelines",
-        )?;
+        call.check_content("the list of Mastodon's timelines")?;
     }
-    let hides_users = !holder.may(Scope::ContentRead);
+    let hides_users = !call.may_read();
     let errand = Errand::Channels {
         app: app.clone(),
         prefix: given.optional("prefix")?.unwrap_or_default(),
@@ -55,15 +45,14 @@ async fn list(
         limit: given.limit()?,
         hides_users,
     };
-    let listed = ask(&admin, &gateway_of(&admin, &app).await?, errand).await?;
-    let mut list: ChannelList = serde_json::from_value(listed).map_err(|_| not_understood())?;
+    let mut list: ChannelList = ask_for(&call.admin, &app, errand).await?;
     // A gateway of 0.3.0 leaves nothing out.
     let mut names = list.channels.iter().map(|listed| listed.name.as_str());
     if hides_users && names.any(|name| names_user(&app, name)) {
-        admin.check_content(false, "until all gateways are upgraded, this list")?;
+        call.check_content("until all gateways are upgraded, this list")?;
     }
-    count_subscribers(&admin, &app, &mut list).await;
-    Ok(Json(list).into_response())
+    count_subscribers(&call.admin, &app, &mut list).await;
+    Ok(list)
 }
 
 /// An owner knows the numbers only for an app with `subscription_count`.
@@ -92,52 +81,48 @@ async fn count_subscribers(admin: &Admin, app: &AppId, list: &mut ChannelList) {
     }
 }
 
-async fn members(
-    State(admin): State<Admin>,
-    Extension(holder): Extension<Holder>,
-    RawQuery(query): RawQuery,
-) -> Result<Response, ErrorResponse> {
-    admin.check_content(holder.may(Scope::ContentRead), "the list of members")?;
-    let given = Parameters::of_query(query.as_deref(), &["app", "name", "after", "limit"])?;
+async fn members(call: Call) -> Result<MemberList, Refusal> {
+    call.check_content("the list of members")?;
+    let given = call.query()?;
     let errand = Errand::Members {
         key: given.key()?,
         after: given.optional("after")?,
         limit: given.limit()?,
     };
-    respond(&admin, &given.required("app")?, errand).await
+    ask_for(&call.admin, &given.required("app")?, errand).await
 }
 
-async fn history(
-    State(admin): State<Admin>,
-    Extension(holder): Extension<Holder>,
-    RawQuery(query): RawQuery,
-) -> Result<Response, ErrorResponse> {
-    let known = ["app", "name", "search", "event", "before", "limit"];
-    let given = Parameters::of_query(query.as_deref(), &known)?;
+async fn history(call: Call) -> Result<History, Refusal> {
+    let given = call.query()?;
     let search = HistorySearch {
         key: given.key()?,
         text: given.optional("search")?,
         event: given.optional("event")?,
         before: given.optional("before")?,
         limit: given.limit()?,
-        shows_content: holder.may(Scope::ContentRead),
+        shows_content: call.may_read(),
         bytes: 0,
     };
     // The matches would reveal the content.
     if search.text.is_some() {
-        admin.check_content(holder.may(Scope::ContentRead), "a search in a history")?;
+        call.check_content("a search in a history")?;
     }
-    respond(&admin, &given.required("app")?, Errand::History(search)).await
+    ask_for(
+        &call.admin,
+        &given.required("app")?,
+        Errand::History(search),
+    )
+    .await
 }
 
-async fn publish(mut request: ChangeRequest) -> Result<Response, ErrorResponse> {
+async fn publish(mut request: ChangeRequest) -> Result<Receipt, EarlyResponse> {
     let step = request.take_step()?;
-    let admin = &request.admin;
+    let admin = &request.call.admin;
     // A gateway cannot record an event for the cluster.
     if admin.role == Role::Gateway {
         return Err((404, NOT_A_NODE.into()).into());
     }
-    let given = Parameters::of_body(&request.body, &["app", "name", "event", "data"])?;
+    let given = request.call.parameters_in(&request.body)?;
     let event = TestEvent {
         key: given.key()?,
         event: given.required("event")?,
@@ -158,14 +143,12 @@ async fn publish(mut request: ChangeRequest) -> Result<Response, ErrorResponse> 
     let app = event.key.app.clone();
     let gateway = gateway_of(admin, &app).await?;
     ask(admin, &gateway, Errand::Check(event.clone())).await?;
-    if let Some(response) = step.respond(&event.plan()) {
-        return Ok(response);
-    }
+    step.check(event.plan())?;
     // The event names no channel, because a name can contain the id of a user.
     match ask(admin, &gateway, Errand::Publish(event)).await {
         Ok(receipt) => {
             request.record(format!("published a test event in app {app}"));
-            Ok(Json(receipt).into_response())
+            Ok(parse(receipt)?)
         }
         Err((status, why)) => {
             request.record(format!("sent an unconfirmed test event in app {app}"));
@@ -180,7 +163,11 @@ async fn publish(mut request: ChangeRequest) -> Result<Response, ErrorResponse> 
     }
 }
 
-async fn respond(admin: &Admin, app: &AppId, errand: Errand) -> Result<Response, ErrorResponse> {
-    let gateway = gateway_of(admin, app).await?;
-    Ok(Json(ask(admin, &gateway, errand).await?).into_response())
+/// The reply of a gateway that serves the app.
+async fn ask_for<T: DeserializeOwned>(
+    admin: &Admin,
+    app: &AppId,
+    errand: Errand,
+) -> Result<T, Refusal> {
+    parse(ask(admin, &gateway_of(admin, app).await?, errand).await?)
 }

@@ -9,18 +9,14 @@ use admin_core::console::search::Located;
 use admin_core::console::subscribers::{ChannelPart, Subscribers};
 use admin_core::console::verdict::Case;
 use admin_core::console::{Cursor, Survey, prefixed_names};
-use admin_core::wire::api::console::{Clients, Errors, Explanation, Trace, Unanswered};
+use admin_core::routes;
+use admin_core::wire::api::console::{Clients, Errors, Explanation, Trace, Unanswered, WITHIN_S};
 use admin_core::wire::errand::Inquiry;
 use admin_core::wire::errand::Wanted;
-use admin_core::wire::errand::{Errand, MissingPeer, Peer, PeerRole, not_understood};
+use admin_core::wire::errand::{Errand, MissingPeer, Peer, PeerRole};
 use apps_core::edit::Refusal;
-use axum::extract::{RawQuery, State};
-use axum::http::StatusCode;
-use axum::http::header::CACHE_CONTROL;
-use axum::response::{IntoResponse, Json};
-use axum::routing::{MethodRouter, get};
-use axum::{Extension, Router};
-use dunlin_config::tokens::{Holder, Scope};
+use axum::extract::FromRequestParts;
+use axum::http::request::Parts;
 use proto::channel::{Alphabet, ChannelKey, ChannelName};
 use proto::console::traces::Poll;
 use proto::console::{Connection, Subject};
@@ -28,81 +24,47 @@ use proto::id::{AppId, ConnectionId, GatewayRef};
 use proto::inspection::{Answer, Question};
 use proto::mastodon;
 use proto::time::UnixTime;
-use serde::Serialize;
 
 use super::errands::{self, QUICK};
 use super::inspect::answer;
-use super::parameters::Parameters;
-use super::{Admin, Role, problem};
+use super::parameters::{Call, Parameters};
+use super::router::{EarlyResponse, Routes};
+use super::{Admin, Role};
 
-/// How far from the given time a message may be, by default.
-const WITHIN_S: u32 = 60;
-
-/// One request of an operator.
-struct Call {
+/// One request of an operator, with its query.
+struct Lookup {
     admin: Admin,
     parameters: Parameters,
     /// Whether the operator has the scope `content:read`.
     may_read: bool,
 }
 
-pub(super) fn routes() -> Router<Admin> {
-    let traced = &["app", "user", "connection", "channel", "all", "cursor"];
-    let explained = &[
-        "app",
-        "user",
-        "connection",
-        "channel",
-        "position",
-        "at",
-        "within_s",
-    ];
-    Router::new()
-        .route("/admin/inspect/user", route(&["app", "id"], user))
-        .route("/admin/inspect/connection", route(&["id"], connection))
-        .route("/admin/inspect/clients", route(&["app"], sample))
-        .route(
-            "/admin/inspect/subscribers",
-            route(&["app", "channel"], subscribers),
-        )
-        .route("/admin/inspect/lagging", route(&["app"], lagging))
-        .route("/admin/inspect/largest", route(&["app"], largest))
-        .route("/admin/inspect/errors", route(&["app"], errors))
-        .route("/admin/trace", route(traced, trace))
-        .route("/admin/explain", route(explained, explain))
+impl FromRequestParts<Admin> for Lookup {
+    type Rejection = EarlyResponse;
+
+    async fn from_request_parts(parts: &mut Parts, admin: &Admin) -> Result<Self, EarlyResponse> {
+        let call = Call::from_request_parts(parts, admin).await?;
+        Ok(Self {
+            parameters: call.query()?,
+            may_read: call.may_read(),
+            admin: call.admin,
+        })
+    }
 }
 
-fn route<T, F>(known: &'static [&str], handler: fn(Call) -> F) -> MethodRouter<Admin>
-where
-    T: Serialize,
-    F: Future<Output = Result<T, Refusal>> + Send + 'static,
-{
-    get(
-        move |State(admin), Extension(holder): Extension<Holder>, RawQuery(query)| async move {
-            let may_read = holder.may(Scope::ContentRead);
-            let result = match Parameters::of_query(query.as_deref(), known) {
-                Ok(parameters) => {
-                    handler(Call {
-                        admin,
-                        parameters,
-                        may_read,
-                    })
-                    .await
-                }
-                Err(refusal) => Err(refusal),
-            };
-            match result {
-                Ok(body) => ([(CACHE_CONTROL, "no-store")], Json(body)).into_response(),
-                Err((status, error)) => problem(
-                    StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_GATEWAY),
-                    error,
-                ),
-            }
-        },
-    )
+pub(super) fn add_to(router: &mut Routes) {
+    router.json(&routes::INSPECT_USER, user);
+    router.json(&routes::INSPECT_CONNECTION, connection);
+    router.json(&routes::INSPECT_CLIENTS, sample);
+    router.json(&routes::INSPECT_SUBSCRIBERS, subscribers);
+    router.json(&routes::INSPECT_LAGGING, lagging);
+    router.json(&routes::INSPECT_LARGEST, largest);
+    router.json(&routes::INSPECT_ERRORS, errors);
+    router.json(&routes::TRACE, trace);
+    router.json(&routes::EXPLAIN, explain);
 }
 
-async fn user(call: Call) -> Result<Clients, Refusal> {
+async fn user(call: Lookup) -> Result<Clients, Refusal> {
     let subject = call.user(call.parameters.required("id")?)?;
     call.check_app().await?;
     let mut survey = call.clients(&subject, None).await?;
@@ -113,12 +75,12 @@ async fn user(call: Call) -> Result<Clients, Refusal> {
     Ok(survey.into_clients())
 }
 
-async fn connection(call: Call) -> Result<Clients, Refusal> {
+async fn connection(call: Lookup) -> Result<Clients, Refusal> {
     let subject = Subject::Connection(call.parameters.required("id")?);
     Ok(call.clients(&subject, None).await?.into_clients())
 }
 
-async fn sample(call: Call) -> Result<Clients, Refusal> {
+async fn sample(call: Lookup) -> Result<Clients, Refusal> {
     let inquiry = Inquiry::Sample(call.parameters.optional("app")?);
     call.check_app().await?;
     let gateways = call.gateways(&Subject::All).await?;
@@ -126,7 +88,7 @@ async fn sample(call: Call) -> Result<Clients, Refusal> {
 }
 
 /// Asks all gateways, because an owner knows no connection, and the owner for its rules.
-async fn subscribers(call: Call) -> Result<Subscribers, Refusal> {
+async fn subscribers(call: Lookup) -> Result<Subscribers, Refusal> {
     let expected = || (400, "expected app and channel".to_owned());
     let key = call.channel()?.ok_or_else(expected)?;
     call.check_app().await?;
@@ -162,13 +124,13 @@ fn unanswered(missing: Vec<MissingPeer>) -> Vec<Unanswered> {
     named.collect()
 }
 
-async fn lagging(call: Call) -> Result<Clients, Refusal> {
+async fn lagging(call: Lookup) -> Result<Clients, Refusal> {
     let inquiry = Inquiry::Lagging(call.parameters.optional("app")?);
     let gateways = call.gateways(&Subject::All).await?;
     Ok(call.survey(gateways, inquiry).await.into_clients())
 }
 
-async fn largest(call: Call) -> Result<Clients, Refusal> {
+async fn largest(call: Lookup) -> Result<Clients, Refusal> {
     let inquiry = Inquiry::Largest(call.parameters.optional("app")?);
     let gateways = call.gateways(&Subject::All).await?;
     Ok(call
@@ -177,13 +139,13 @@ async fn largest(call: Call) -> Result<Clients, Refusal> {
         .into_clients_by(Connection::subscriptions))
 }
 
-async fn errors(call: Call) -> Result<Errors, Refusal> {
+async fn errors(call: Lookup) -> Result<Errors, Refusal> {
     let inquiry = Inquiry::Errors(call.parameters.optional("app")?);
     let gateways = call.gateways(&Subject::All).await?;
     Ok(call.survey(gateways, inquiry).await.into_errors())
 }
 
-async fn trace(call: Call) -> Result<Trace, Refusal> {
+async fn trace(call: Lookup) -> Result<Trace, Refusal> {
     let subject = match (
         call.client()?,
         call.channel()?,
@@ -235,11 +197,11 @@ async fn trace(call: Call) -> Result<Trace, Refusal> {
         .into_trace(cursor, now))
 }
 
-async fn explain(call: Call) -> Result<Explanation, Refusal> {
+async fn explain(call: Lookup) -> Result<Explanation, Refusal> {
     let (Some(subject), Some(key)) = (call.client()?, call.channel()?) else {
         return Err((400, "expected app, channel, and user or connection".into()));
     };
-    let Call {
+    let Lookup {
         admin, parameters, ..
     } = &call;
     let at = parameters.optional("at")?;
@@ -287,8 +249,7 @@ async fn explain(call: Call) -> Result<Explanation, Refusal> {
 async fn locate(admin: &Admin, key: &ChannelKey, wanted: Wanted) -> Result<Located, Refusal> {
     let gateway = errands::gateway_of(admin, &key.app).await?;
     let errand = Errand::Inquiry(Inquiry::Locate(key.clone(), wanted));
-    serde_json::from_value(errands::ask(admin, &gateway, errand).await?)
-        .map_err(|_| not_understood())
+    errands::parse(errands::ask(admin, &gateway, errand).await?)
 }
 
 /// Searches the channels to which a backend publishes if it has the wrong prefix. They only add advice,
@@ -311,7 +272,7 @@ async fn locate_elsewhere(
     futures_util::future::join_all(searches).await
 }
 
-impl Call {
+impl Lookup {
     fn user(&self, id: String) -> Result<Subject, Refusal> {
         self.check_scope()?;
         Ok(Subject::User(self.parameters.required("app")?, id.into()))

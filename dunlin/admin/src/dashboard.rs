@@ -4,13 +4,12 @@
 //! that path. Guessing it would open `/metrics/admin/…` through a proxy that is meant to pass on
 //! only `/metrics`.
 
-use axum::Router;
+use admin_core::routes;
 use axum::http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderName};
 use axum::http::{Request, StatusCode, Uri};
-use axum::response::IntoResponse;
-use axum::routing::get;
+use axum::response::{IntoResponse, Response};
 
-use super::Admin;
+use super::router::Routes;
 
 /// Scripts, styles and data come from this server only, and no other page can frame the
 /// dashboard. Names of channels come from clients, so no markup in them can load anything.
@@ -76,24 +75,28 @@ const FILES: &[(&str, &str, &[u8])] = &[
     file!(SCRIPT, "screens/trace.js"),
 ];
 
-pub(super) fn routes() -> Router<Admin> {
-    let mut routes = Router::new();
-    for &(path, kind, content) in FILES {
-        let headers: [(HeaderName, &str); 4] = [
-            (CONTENT_TYPE, kind),
-            (CONTENT_SECURITY_POLICY, POLICY),
-            (CACHE_CONTROL, "no-cache"),
-            (HeaderName::from_static("x-content-type-options"), "nosniff"),
-        ];
-        routes = routes.route(path, get(async move || (headers, content).into_response()));
-    }
-    routes.fallback(async |uri: Uri| {
+pub(super) fn add_to(router: &mut Routes) {
+    router.other(&routes::DASHBOARD, file);
+    router.other(&routes::DASHBOARD_FILE, file);
+    router.other(&routes::DASHBOARD_SCREEN, file);
+}
+
+/// A file, or advice about any unknown path.
+pub(super) async fn file(uri: Uri) -> Response {
+    let Some(&(_, kind, content)) = FILES.iter().find(|(path, ..)| *path == uri.path()) else {
         let advice = match uri.path().split('/').nth(1) {
             Some("app" | "apps" | "api" | "connection") => CLIENT_PATH,
             _ => UNKNOWN_PATH,
         };
-        (StatusCode::NOT_FOUND, advice)
-    })
+        return (StatusCode::NOT_FOUND, advice).into_response();
+    };
+    let headers = [
+        (CONTENT_TYPE, kind),
+        (CONTENT_SECURITY_POLICY, POLICY),
+        (CACHE_CONTROL, "no-cache"),
+        (HeaderName::from_static("x-content-type-options"), "nosniff"),
+    ];
+    (headers, content).into_response()
 }
 
 /// A proxy that replaces `/dunlin` by `/` sends paths that begin with two slashes.

@@ -150,8 +150,19 @@ pub(super) async fn peers(admin: &Admin, question: Question) -> Result<BTreeSet<
 pub(super) fn unanswered(answer: Answer) -> Refusal {
     match answer {
         Answer::Unavailable(why) => (503, why),
+        Answer::NotOwner { owner } => (
+            503,
+            format!(
+                "the shard is moving, probably to node {}; try again",
+                owner.id
+            ),
+        ),
         _ => not_understood(),
     }
+}
+
+pub(super) fn parse<T: DeserializeOwned>(reply: Value) -> Result<T, Refusal> {
+    serde_json::from_value(reply).map_err(|_| not_understood())
 }
 
 /// The first gateway that reports that it serves an app.

@@ -4,79 +4,71 @@
 use std::time::Duration;
 
 use admin_core::actions::plans::{self, Action};
+use admin_core::routes;
 use admin_core::wire::api::console::{Disconnected, Unanswered};
 use admin_core::wire::errand::Errand;
 use admin_core::wire::messages::{Order, Report, Task};
-use axum::Router;
-use axum::extract::Path;
-use axum::http::StatusCode;
-use axum::response::{IntoResponse, Json, Response};
-use axum::routing::post;
+use apps_core::edit::Refusal;
 use proto::channel::{ChannelKey, ChannelName};
 use proto::id::GatewayId;
 use proto::inspection::Question;
 use proto::subject::Address;
-use serde_json::json;
 
 use super::actions::{Change, ChangeBody};
-use super::{Admin, NOT_A_NODE, Role, problem};
+use super::router::{EarlyResponse, Routes};
+use super::{Admin, NOT_A_NODE, Role};
 use crate::errands;
+use admin_core::wire::api::process::Draining;
 
 /// Maximum time for a gateway's answer; longer than a publish can take.
 const PATIENCE: Duration = Duration::from_secs(7);
 
-pub(super) fn routes() -> Router<Admin> {
-    Router::new()
-        .route("/admin/drain", post(leave))
-        .route("/admin/gateways/{name}/drain", post(drain))
-        .route("/admin/users/disconnect", post(disconnect))
+pub(super) fn add_to(router: &mut Routes) {
+    router.json(&routes::DRAIN, leave);
+    router.json(&routes::DRAIN_GATEWAY, drain);
+    router.json(&routes::DISCONNECT_USER, disconnect);
 }
 
-fn draining() -> Response {
-    (StatusCode::ACCEPTED, Json(json!({ "draining": true }))).into_response()
-}
-
-async fn leave(change: Change) -> Response {
-    let (Some(leave), Ok(name)) = (&change.admin.leave, change.admin.name().parse()) else {
+async fn leave(change: Change) -> Result<Draining, EarlyResponse> {
+    let admin = &change.call.admin;
+    let (Some(leave), Ok(name)) = (&admin.leave, admin.name().parse()) else {
         let error = "this process is not a gateway; to drain a node, use POST /admin/nodes/NAME/drain, and to stop it, SIGTERM";
-        return problem(StatusCode::NOT_FOUND, error.to_owned());
+        return Err((404, error.to_owned()).into());
     };
     let perform = async {
         // The channel is full or closed if the gateway is already stopping.
         let _ = leave.try_send(());
-        draining()
+        Ok::<_, Refusal>(())
     };
-    change.run(Action::DrainGateway(name), perform).await
+    change.run(Action::DrainGateway(name), perform).await?;
+    Ok(Draining { draining: true })
 }
 
-async fn drain(Path(name): Path<String>, change: Change) -> Response {
-    let name = match name.parse::<GatewayId>() {
-        _ if change.admin.role != Role::Node => {
-            return problem(StatusCode::NOT_FOUND, NOT_A_NODE.into());
-        }
-        Err(error) => return problem(StatusCode::NOT_FOUND, format!("name: {error}")),
-        Ok(name) => name,
-    };
-    let perform = order(&change.admin, name.clone(), Task::Drain, draining());
-    change.run(Action::DrainGateway(name), perform).await
+async fn drain(change: Change) -> Result<Draining, EarlyResponse> {
+    let admin = &change.call.admin;
+    if admin.role != Role::Node {
+        return Err((404, NOT_A_NODE.into()).into());
+    }
+    let name = change.call.in_path("name").parse::<GatewayId>();
+    let name = name.map_err(|error| (404, format!("name: {error}")))?;
+    let perform = order(admin, name.clone(), Task::Drain);
+    change.run(Action::DrainGateway(name), perform).await?;
+    Ok(Draining { draining: true })
 }
 
-async fn disconnect(change: Change) -> Response {
-    let user = match user(&change.body) {
-        _ if change.admin.role == Role::Gateway => {
-            return problem(StatusCode::NOT_FOUND, NOT_A_NODE.into());
-        }
-        Err(error) => return problem(StatusCode::BAD_REQUEST, error),
-        Ok(user) => user,
-    };
-    let task = Task::Disconnect(user.clone());
+async fn disconnect(change: Change) -> Result<Disconnected, EarlyResponse> {
+    let admin = &change.call.admin;
+    if admin.role == Role::Gateway {
+        return Err((404, NOT_A_NODE.into()).into());
+    }
+    let user = user(&change.body).map_err(|error| (400, error))?;
     let perform = async {
-        let Some(gateway) = change.admin.with_view(plans::publishing_gateway).await else {
-            return problem(StatusCode::SERVICE_UNAVAILABLE, plans::NO_MESSENGER.into());
-        };
-        let done = close_connections(&change.admin, &user).await;
+        let gateway = admin.with_view(plans::publishing_gateway).await;
+        let gateway = gateway.ok_or((503, plans::NO_MESSENGER.to_owned()))?;
+        let done = close_connections(admin, &user).await;
         // The order in the user's channel also reaches a gateway that is away.
-        order(&change.admin, gateway, task, Json(done).into_response()).await
+        order(admin, gateway, Task::Disconnect(user.clone())).await?;
+        Ok::<_, Refusal>(done)
     };
     change.run(Action::Disconnect(user.clone()), perform).await
 }
@@ -118,8 +110,8 @@ fn user(body: &ChangeBody) -> Result<ChannelKey, String> {
     })
 }
 
-/// Sends an order, and returns `done` when the gateway has confirmed it.
-async fn order(admin: &Admin, gateway: GatewayId, task: Task, done: Response) -> Response {
+/// Sends an order, and waits until the gateway has confirmed it.
+async fn order(admin: &Admin, gateway: GatewayId, task: Task) -> Result<(), Refusal> {
     let mut reports = admin.relay.subscribe(Address::Vitals).await;
     let silent = format!(
         "gateway {gateway} has not confirmed the order; check its name, its version and its permissions at NATS"
@@ -140,7 +132,5 @@ async fn order(admin: &Admin, gateway: GatewayId, task: Task, done: Response) ->
     let error = tokio::time::timeout(PATIENCE, result)
         .await
         .unwrap_or(Some(silent));
-    error.map_or(done, |error| {
-        problem(StatusCode::SERVICE_UNAVAILABLE, error)
-    })
+    error.map_or(Ok(()), |error| Err((503, error)))
 }

@@ -4,16 +4,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use admin_core::routes;
 use admin_core::status::busiest::{Order, Selection};
 use admin_core::wire::api::inspect::ShardFanout;
 use admin_core::wire::api::inspect::{
     BusiestChannels, Channel, Events, Gateways, Nodes, ShardDetails, Shards,
 };
-use axum::Router;
-use axum::extract::{Query, State};
-use axum::http::StatusCode;
-use axum::response::{IntoResponse, Json, Response};
-use axum::routing::get;
+use apps_core::edit::Refusal;
 use futures_util::stream::{self, StreamExt};
 use proto::channel::{Alphabet, ChannelKey, ChannelName};
 use proto::id::NodeId;
@@ -21,7 +18,10 @@ use proto::inspection::{Answer, Question};
 use proto::shard::{MapUpdate, ShardId};
 use serde::Deserialize;
 
-use super::{Admin, problem};
+use super::Admin;
+use super::errands::unanswered;
+use super::parameters::Call;
+use super::router::{EarlyResponse, Routes};
 
 /// Maximum time for an answer; shorter than the timeout of the tools.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -29,66 +29,69 @@ const PATIENCE: Duration = Duration::from_secs(5);
 const ASKED_MAX: usize = 32;
 const NEEDS_FORMAT_2: &str = "name: such a channel name needs format 2; see `dunlin upgrade`";
 
-pub(super) fn routes() -> Router<Admin> {
-    Router::new()
-        .route(
-            "/admin/inspect/nodes",
-            get(async |State(admin): State<Admin>| ask(&admin, Question::Nodes).await),
-        )
-        .route(
-            "/admin/inspect/gateways",
-            get(async |State(admin): State<Admin>| ask(&admin, Question::Gateways).await),
-        )
-        .route(
-            "/admin/inspect/shards",
-            get(async |State(admin): State<Admin>| shards(&admin).await),
-        )
-        .route("/admin/inspect/events", get(events))
-        .route("/admin/inspect/channel", get(channel))
-        .route("/admin/inspect/shard", get(shard))
-        .route("/admin/inspect/busiest", get(busiest))
+pub(super) fn add_to(router: &mut Routes) {
+    router.json(&routes::INSPECT_NODES, nodes);
+    router.json(&routes::INSPECT_GATEWAYS, gateways);
+    router.json(&routes::INSPECT_SHARDS, shards);
+    router.json(&routes::INSPECT_EVENTS, events);
+    router.json(&routes::INSPECT_CHANNEL, channel);
+    router.json(&routes::INSPECT_SHARD, shard);
+    router.json(&routes::INSPECT_BUSIEST, busiest);
+}
+
+async fn nodes(call: Call) -> Result<Nodes, Refusal> {
+    match answer(&call.admin, Question::Nodes).await {
+        Answer::Nodes(nodes) => Ok(nodes.into()),
+        other => Err(unanswered(other)),
+    }
+}
+
+async fn gateways(call: Call) -> Result<Gateways, Refusal> {
+    match answer(&call.admin, Question::Gateways).await {
+        Answer::Gateways(gateways) => Ok(gateways.into()),
+        other => Err(unanswered(other)),
+    }
 }
 
 #[derive(Debug, Deserialize)]
-pub(super) struct ChannelQuery {
+struct ChannelQuery {
     app: Option<String>,
     name: Option<String>,
 }
 
-impl ChannelQuery {
-    pub(super) fn key(self) -> Result<ChannelKey, Box<Response>> {
-        let (Some(app), Some(name)) = (self.app, self.name) else {
-            let error = "expected the query ?app=ID&name=NAME".to_owned();
-            return Err(problem(StatusCode::BAD_REQUEST, error).into());
-        };
-        // An app or a channel with an invalid name cannot exist.
-        let not_found = |error: String| Box::new(problem(StatusCode::NOT_FOUND, error));
-        Ok(ChannelKey {
-            app: app
-                .parse()
-                .map_err(|error| not_found(format!("app: {error}")))?,
-            channel: ChannelName::new(&name, Alphabet::Wide)
-                .map_err(|error| not_found(format!("name: {error}")))?,
-        })
+/// The channel that a query names.
+pub(super) fn channel_key(call: &Call) -> Result<ChannelKey, EarlyResponse> {
+    let ChannelQuery { app, name } = call.lenient_query()?;
+    let expected = || (400, "expected the query ?app=ID&name=NAME".to_owned());
+    let (app, name) = app.zip(name).ok_or_else(expected)?;
+    let channel = ChannelName::new(&name, Alphabet::Wide);
+    // An app or a channel with an invalid name cannot exist.
+    Ok(ChannelKey {
+        app: app
+            .parse()
+            .map_err(|error| (404, format!("app: {error}")))?,
+        channel: channel.map_err(|error| (404, format!("name: {error}")))?,
+    })
+}
+
+async fn channel(call: Call) -> Result<Channel, EarlyResponse> {
+    let key = channel_key(&call)?;
+    if key.channel.format() > call.admin.format() {
+        return Err((404, NEEDS_FORMAT_2.into()).into());
+    }
+    match answer(&call.admin, Question::Channel { key }).await {
+        Answer::Channel(info) => Ok(info.into()),
+        other => Err(unanswered(other).into()),
     }
 }
 
-async fn channel(State(admin): State<Admin>, Query(which): Query<ChannelQuery>) -> Response {
-    match which.key() {
-        Ok(key) if key.channel.format() > admin.format() => {
-            problem(StatusCode::NOT_FOUND, NEEDS_FORMAT_2.into())
-        }
-        Ok(key) => ask(&admin, Question::Channel { key }).await,
-        Err(problem) => *problem,
-    }
-}
-
-async fn events(State(admin): State<Admin>) -> Response {
-    let mut answer = answer(&admin, Question::Events).await;
-    if let Answer::Events(events) = &mut answer {
-        admin.journal.borrow().complete(events);
-    }
-    respond(answer)
+async fn events(Call { admin, .. }: Call) -> Result<Events, Refusal> {
+    let mut events = match answer(&admin, Question::Events).await {
+        Answer::Events(events) => events,
+        other => return Err(unanswered(other)),
+    };
+    admin.journal.borrow().complete(&mut events);
+    Ok(events.into())
 }
 
 #[derive(Debug, Deserialize)]
@@ -98,16 +101,13 @@ struct ShardQuery {
 
 /// Asks the owner for the state of a shard, then the cluster for its next owner, which
 /// the present owner does not decide.
-async fn shard(State(admin): State<Admin>, Query(which): Query<ShardQuery>) -> Response {
-    let number = which.number.map(|number| number.parse::<u16>());
-    let Some(Ok(number)) = number else {
-        let error = "expected /admin/inspect/shard?number=N".to_owned();
-        return problem(StatusCode::BAD_REQUEST, error);
-    };
-    let shard = ShardId(number);
+async fn shard(call: Call) -> Result<ShardDetails, EarlyResponse> {
+    let (ShardQuery { number }, admin) = (call.lenient_query()?, call.admin);
+    let number = number.and_then(|number| number.parse().ok());
+    let shard = ShardId(number.ok_or((400, "expected /admin/inspect/shard?number=N".to_owned()))?);
     let info = match answer(&admin, Question::Shard { shard }).await {
         Answer::Shard(info) => info,
-        other => return respond(other),
+        other => return Err(unanswered(other).into()),
     };
     let moves_to = match answer(&admin, Question::Standbys).await {
         Answer::Standbys(standbys) => standbys
@@ -127,25 +127,28 @@ async fn shard(State(admin): State<Admin>, Query(which): Query<ShardQuery>) -> R
         (ShardFanout::of(seen.board, owner, shard), busiest.channels)
     });
     let (fanout, busiest) = figures.await;
-    Json(ShardDetails {
+    Ok(ShardDetails {
         moves_to,
         fanout,
         busiest,
         ..ShardDetails::from(info)
     })
-    .into_response()
 }
 
 /// Asks for the shard map, then for the standbys.
-async fn shards(admin: &Admin) -> Response {
-    let map = match answer(admin, Question::Shards).await {
-        Answer::Shards(map) => map,
-        other => return respond(other),
-    };
-    match answer(admin, Question::Standbys).await {
-        Answer::Standbys(standbys) => Json(Shards::of(map, standbys)).into_response(),
+async fn shards(Call { admin, .. }: Call) -> Result<Shards, Refusal> {
+    let map = shard_map(&admin).await?;
+    match answer(&admin, Question::Standbys).await {
+        Answer::Standbys(standbys) => Ok(Shards::of(map, standbys)),
         // Without the standbys, the response contains only the map.
-        _ => Json(Shards::of(map, Vec::new())).into_response(),
+        _ => Ok(Shards::of(map, Vec::new())),
+    }
+}
+
+async fn shard_map(admin: &Admin) -> Result<MapUpdate, Refusal> {
+    match answer(admin, Question::Shards).await {
+        Answer::Shards(map) => Ok(map),
+        other => Err(unanswered(other)),
     }
 }
 
@@ -179,26 +182,21 @@ impl BusiestQuery {
 }
 
 /// Asks all nodes that own shards, or one of them, for their busiest channels.
-async fn busiest(State(admin): State<Admin>, Query(which): Query<BusiestQuery>) -> Response {
-    let map = match answer(&admin, Question::Shards).await {
-        Answer::Shards(map) => map,
-        other => return respond(other),
-    };
-    let selection = match which.selection(&map) {
-        Ok(selection) => selection,
-        Err(error) => return problem(StatusCode::BAD_REQUEST, error),
-    };
+async fn busiest(call: Call) -> Result<BusiestChannels, EarlyResponse> {
+    let (which, admin): (BusiestQuery, _) = (call.lenient_query()?, call.admin);
+    let map = shard_map(&admin).await?;
+    let selection = which.selection(&map).map_err(|error| (400, error))?;
     let mut nodes = owners(&map);
     if let Some(name) = which.node {
         nodes.retain(|node| node.as_str() == name);
         if nodes.is_empty() {
             let error = format!("node {name} owns no shards, so it has no channels");
-            return problem(StatusCode::NOT_FOUND, error);
+            return Err((404, error).into());
         }
     }
     let answers = ask_for_busiest(&admin, nodes).await;
     let list = admin.with_view(|seen| BusiestChannels::of(seen, answers, selection));
-    Json(list.await).into_response()
+    Ok(list.await)
 }
 
 /// The nodes that own shards.
@@ -215,10 +213,6 @@ async fn ask_for_busiest(admin: &Admin, nodes: BTreeSet<NodeId>) -> Vec<(NodeId,
     stream::iter(answers).buffered(ASKED_MAX).collect().await
 }
 
-async fn ask(admin: &Admin, question: Question) -> Response {
-    respond(answer(admin, question).await)
-}
-
 pub(super) async fn answer(admin: &Admin, question: Question) -> Answer {
     // A node of 0.1.0 cannot decode such a name.
     if let Question::Channel { key } | Question::Latest { key } = &question
@@ -230,25 +224,4 @@ pub(super) async fn answer(admin: &Admin, question: Question) -> Answer {
     answer.unwrap_or_else(|_| {
         Answer::Unavailable(format!("no node answered within {} s", PATIENCE.as_secs()))
     })
-}
-
-pub(super) fn respond(answer: Answer) -> Response {
-    let unavailable = |why: String| problem(StatusCode::SERVICE_UNAVAILABLE, why);
-    match answer {
-        Answer::Unavailable(why) => unavailable(why),
-        Answer::NotOwner { owner } => unavailable(format!(
-            "the shard is moving, probably to node {}; try again",
-            owner.id
-        )),
-        Answer::Nodes(nodes) => Json(Nodes::from(nodes)).into_response(),
-        Answer::Gateways(gateways) => Json(Gateways::from(gateways)).into_response(),
-        Answer::Shards(map) => Json(Shards::of(map, Vec::new())).into_response(),
-        Answer::Standbys(_) | Answer::Busiest(_) | Answer::Latest(_) => {
-            unavailable("unexpected answer from a node".into())
-        }
-        Answer::Events(events) => Json(Events::from(events)).into_response(),
-        Answer::Channel(info) => Json(Channel::from(info)).into_response(),
-        Answer::Shard(info) => Json(ShardDetails::from(info)).into_response(),
-        Answer::Jobs(_) => unavailable("the node has answered another question".into()),
-    }
 }

@@ -1,20 +1,18 @@
 //! `/admin/jobs`: the webhook deliveries of all nodes.
 
-use admin_core::wire::api::jobs::JobList;
+use admin_core::routes;
+use admin_core::wire::api::jobs::{JobChange, JobList};
 use admin_core::wire::api::plan::Plan;
-use axum::extract::{Query, State};
-use axum::http::StatusCode;
-use axum::response::{IntoResponse, Json, Response};
-use axum::routing::{get, post};
-use axum::{Extension, Router};
-use dunlin_config::tokens::{Holder, Scope};
+use apps_core::edit::Refusal;
+use axum::response::Json;
 use proto::webhook::{JobAction, JobFilter, Jobs};
 use serde::Deserialize;
-use serde_json::json;
 
 use super::access::hidden_channel;
 use super::actions::ChangeRequest;
-use super::{Admin, NOT_A_NODE, problem};
+use super::parameters::Call;
+use super::router::{EarlyResponse, Routes};
+use super::{Admin, NOT_A_NODE};
 
 /// A request for a change. The filter is required, so that an empty body changes nothing.
 #[derive(Deserialize)]
@@ -28,38 +26,26 @@ struct JobRequest {
     _expect: Option<String>,
 }
 
-pub(super) fn reading() -> Router<Admin> {
-    Router::new().route("/admin/jobs", get(list))
+pub(super) fn add_to(router: &mut Routes) {
+    router.json(&routes::LIST_JOBS, list);
+    router.json(&routes::RETRY_JOBS, |request| {
+        change(request, JobAction::Retry, "retried")
+    });
+    router.json(&routes::DELETE_JOBS, |request| {
+        change(request, JobAction::Delete, "deleted")
+    });
 }
 
-pub(super) fn changing() -> Router<Admin> {
-    Router::new()
-        .route(
-            "/admin/jobs/retry",
-            post(|request| change(request, JobAction::Retry, "retried")),
-        )
-        .route(
-            "/admin/jobs/delete",
-            post(|request| change(request, JobAction::Delete, "deleted")),
-        )
-}
-
-async fn ask(admin: &Admin, action: JobAction, filter: &JobFilter) -> Result<JobList, Response> {
-    let tenants = admin
-        .tenants
-        .as_ref()
-        .ok_or_else(|| problem(StatusCode::NOT_FOUND, NOT_A_NODE.into()))?;
+async fn ask(admin: &Admin, action: JobAction, filter: &JobFilter) -> Result<JobList, Refusal> {
+    let tenants = admin.tenants.as_ref().ok_or((404, NOT_A_NODE.to_owned()))?;
     let (jobs, silent) = tenants.jobs(action, filter).await;
     Ok(JobList { jobs, silent })
 }
 
-async fn list(
-    State(admin): State<Admin>,
-    Extension(holder): Extension<Holder>,
-    Query(filter): Query<JobFilter>,
-) -> Result<Json<JobList>, Response> {
-    let mut found = ask(&admin, JobAction::List, &filter).await?;
-    if !holder.may(Scope::ContentRead) {
+async fn list(call: Call) -> Result<JobList, EarlyResponse> {
+    let filter = call.lenient_query()?;
+    let mut found = ask(&call.admin, JobAction::List, &filter).await?;
+    if !call.may_read() {
         let Jobs {
             jobs, endpoints, ..
         } = &mut found.jobs;
@@ -78,23 +64,23 @@ async fn list(
             .filter(|response| response.has_body())
             .for_each(|response| response.text.clear());
     }
-    Ok(Json(found))
+    Ok(found)
 }
 
 async fn change(
     request: ChangeRequest,
     action: JobAction,
     done: &str,
-) -> Result<Response, Response> {
+) -> Result<JobChange, EarlyResponse> {
     let wish: JobRequest =
         serde_json::from_value(request.body.clone().into()).map_err(|error| {
-            problem(
-                StatusCode::BAD_REQUEST,
+            (
+                400,
                 format!(r#"expected a body such as {{"filter": {{"state": "failed"}}}}: {error}"#),
             )
         })?;
     let action = if wish.plan { JobAction::List } else { action };
-    let JobList { jobs, silent } = ask(&request.admin, action, &wish.filter).await?;
+    let JobList { jobs, silent } = ask(&request.call.admin, action, &wish.filter).await?;
     let count = format!(
         "{} webhook job{}",
         jobs.found,
@@ -108,13 +94,15 @@ async fn change(
             .into_iter()
             .chain(absent)
             .collect();
-        return Ok(Json(Plan {
+        return Err(EarlyResponse::of(Json(Plan {
             says,
             blocked: None,
             expect: String::new(),
-        })
-        .into_response());
+        })));
     }
     request.record(format!("{done} {count}"));
-    Ok(Json(json!({ "found": jobs.found, "silent": silent })).into_response())
+    Ok(JobChange {
+        found: jobs.found,
+        silent,
+    })
 }

@@ -5,30 +5,23 @@
 
 use std::convert::Infallible;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use access::guard;
-use actions::Change;
-use admin_core::actions::plans::Action;
 use admin_core::events::journal::Journal;
 use admin_core::events::roster::Roster;
-use admin_core::text::escape::one_line;
-use admin_core::wire::api::NO_MEMBER;
+use admin_core::wire::api::process::Status;
 use axum::Router;
-use axum::extract::{Path, RawQuery, Request, State};
-use axum::http::StatusCode;
-use axum::http::header::CONTENT_TYPE;
-use axum::middleware::from_fn_with_state;
-use axum::response::{IntoResponse, Json, Response};
-use axum::routing::{get, post};
+use axum::extract::Request;
+use axum::response::IntoResponse;
+use axum::routing::get;
 use dunlin_apps::Listing;
 use dunlin_apps::relay::Relay;
 use dunlin_config::Clients;
 use dunlin_config::content_token::ContentToken;
 use dunlin_config::exit::{Exit, Failure};
 use dunlin_config::host_name::HostName;
-use dunlin_config::tokens::{Scope, Tokens};
+use dunlin_config::tokens::Tokens;
 use futures_util::future::BoxFuture;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -42,7 +35,7 @@ use proto::id::{NodeId, NodeRef};
 use proto::inspection::{Answer, Question};
 use proto::shard::ShardId;
 use reporter::Parts;
-use serde_json::json;
+use router::Routes;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -90,16 +83,19 @@ pub mod journal;
 )]
 mod live;
 mod namespaces;
+mod nodes;
 #[expect(
     clippy::disallowed_methods,
     reason = "shell: records the time of events"
 )]
 mod notices;
 mod parameters;
+mod process;
 #[expect(clippy::disallowed_methods, reason = "shell: measures at intervals")]
 pub mod reporter;
 #[expect(clippy::disallowed_methods, reason = "shell: dates revocations")]
 mod revoking;
+mod router;
 mod shards;
 #[expect(
     clippy::disallowed_methods,
@@ -194,7 +190,7 @@ pub struct Admin {
     pub exporter: Arc<Exporter>,
     pub ready: Readiness,
     /// The response of `/admin/status`.
-    pub status: serde_json::Value,
+    pub status: Status,
     pub inspector: Arc<dyn Inspect>,
     /// `None` if this process is not a node of a cluster.
     pub nodes: Option<Arc<dyn Nodes>>,
@@ -238,7 +234,7 @@ impl Admin {
             parts,
             address.unwrap_or_default(),
         ));
-        accept(listener, self.routes(), shutdown).await;
+        accept(listener, Routes::all(self).into_router(), shutdown).await;
         reporter.abort();
     }
 
@@ -267,8 +263,8 @@ impl Admin {
             })?;
             let routes = Router::new()
                 .route("/", get(async || "OK"))
-                .route("/ready", get(readyz))
-                .route("/metrics", get(metrics));
+                .route("/ready", get(process::readyz))
+                .route("/metrics", get(process::metrics));
             tokio::spawn(accept(listener, routes.with_state(self.clone()), shutdown));
         }
         Ok(())
@@ -276,55 +272,7 @@ impl Admin {
 
     /// The name of this process.
     fn name(&self) -> &str {
-        self.status["name"].as_str().unwrap_or("dev")
-    }
-
-    fn routes(self) -> Router {
-        let metrics = Router::new()
-            .route("/metrics", get(metrics))
-            .route("/admin/connections", get(connections))
-            .layer(from_fn_with_state(
-                (self.clone(), Scope::MetricsRead),
-                guard,
-            ));
-        let admin = Router::new()
-            .route("/admin/status", get(status))
-            .merge(inspect::routes())
-            .merge(live::routes())
-            .merge(console::routes())
-            .merge(shards::reading())
-            .merge(apps::reading())
-            .merge(channels::reading())
-            .route("/admin/apps/usage", get(usage::show))
-            .route("/admin/support-bundle", get(bundle::download))
-            .merge(jobs::reading())
-            .merge(upgrade::reading())
-            .layer(from_fn_with_state(
-                (self.clone(), Scope::ClusterRead),
-                guard,
-            ));
-        let changing = Router::new()
-            .merge(gateways::routes())
-            .merge(revoking::routes())
-            .route("/admin/nodes/{name}/drain", post(drain))
-            .route("/admin/nodes/{name}/remove", post(remove))
-            .merge(shards::changing())
-            .merge(apps::changing())
-            .merge(channels::changing())
-            .merge(jobs::changing())
-            .merge(upgrade::changing())
-            .layer(from_fn_with_state(
-                (self.clone(), Scope::ClusterAdmin),
-                guard,
-            ));
-        Router::new()
-            .route("/livez", get(async || "ok\n"))
-            .route("/readyz", get(readyz))
-            .merge(dashboard::routes())
-            .merge(metrics)
-            .merge(admin)
-            .merge(changing)
-            .with_state(self)
+        &self.status.name
     }
 }
 
@@ -376,126 +324,6 @@ async fn serve(stream: TcpStream, routes: Router, mut shutdown: watch::Receiver<
     }
     connection.as_mut().graceful_shutdown();
     let _ = connection.await;
-}
-
-async fn readyz(State(admin): State<Admin>, RawQuery(query): RawQuery) -> Response {
-    let query = query.unwrap_or_default();
-    let mut names = form_urlencoded::parse(query.as_bytes()).map(|(name, _)| name);
-    let nodes = admin.nodes.as_ref();
-    // Gateways have no shards to protect.
-    let nodes = nodes.filter(|_| names.any(|name| name == "protected"));
-    let (status, mut body) =
-        match (admin.ready)().and_then(|()| nodes.map_or(Ok(()), |nodes| nodes.protection())) {
-            Ok(()) => (StatusCode::OK, "ready\n".to_owned()),
-            Err(why) => (
-                StatusCode::SERVICE_UNAVAILABLE,
-                format!("not ready: {why}\n"),
-            ),
-        };
-    for condition in proto_bus::conditions::current() {
-        body += &one_line(&condition.to_string());
-        body.push('\n');
-    }
-    (status, body).into_response()
-}
-
-async fn metrics(State(admin): State<Admin>) -> Response {
-    let headers = [(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
-    let ready = (admin.ready)().is_ok();
-    let page = admin.exporter.page(ready, Shards::Shown).await;
-    let page = page.ok_or(StatusCode::SERVICE_UNAVAILABLE);
-    page.map(|page| (headers, page)).into_response()
-}
-
-/// The figure for an autoscaler.
-async fn connections(State(admin): State<Admin>) -> Response {
-    let roster = admin.roster.lock().unwrap_or_else(PoisonError::into_inner);
-    match nodes(&admin).map(|nodes| nodes.connections()?.sum(&|gateway| roster.stops(gateway))) {
-        Ok(Ok(sum)) => Json(sum).into_response(),
-        Ok(Err(missing)) => problem(StatusCode::SERVICE_UNAVAILABLE, missing.to_string()),
-        Err(problem) => *problem,
-    }
-}
-
-async fn status(State(admin): State<Admin>) -> Response {
-    Json(admin.status).into_response()
-}
-
-async fn drain(Path(name): Path<String>, change: Change) -> Response {
-    match named(&change.admin, &name) {
-        Ok((nodes, name)) => {
-            let perform = async { decided(nodes.drain(name.clone()).await, StatusCode::ACCEPTED) };
-            change.run(Action::DrainNode(name.clone()), perform).await
-        }
-        Err(problem) => *problem,
-    }
-}
-
-async fn remove(Path(name): Path<String>, change: Change) -> Response {
-    match named(&change.admin, &name) {
-        Ok((nodes, name)) => {
-            let perform = async { decided(nodes.remove(name.clone()).await, StatusCode::OK) };
-            change.run(Action::RemoveNode(name.clone()), perform).await
-        }
-        Err(problem) => *problem,
-    }
-}
-
-/// The interface to the nodes, and the name of the requested node.
-fn named<'a>(admin: &'a Admin, name: &str) -> Result<(&'a dyn Nodes, NodeId), Box<Response>> {
-    let nodes = nodes(admin)?;
-    let name = name.parse::<NodeId>();
-    let not_found = |error| Box::new(problem(StatusCode::NOT_FOUND, error));
-    let name = name.map_err(|error| not_found(format!("name: {error}")))?;
-    Ok((nodes, name))
-}
-
-/// The interface to the nodes, if this process is one.
-fn nodes(admin: &Admin) -> Result<&dyn Nodes, Box<Response>> {
-    let problem = || Box::new(problem(StatusCode::NOT_FOUND, NOT_A_NODE.to_owned()));
-    admin.nodes.as_deref().ok_or_else(problem)
-}
-
-fn decided(decided: Result<NodeRef, MemberError>, done: StatusCode) -> Response {
-    let error = match decided {
-        Ok(NodeRef { id, incarnation }) => {
-            let body = json!({ "node": id.as_str(), "incarnation": incarnation.0 });
-            return (done, Json(body)).into_response();
-        }
-        Err(error) => error,
-    };
-    let status = match &error {
-        // A process that is no node answers 404 too.
-        MemberError::NoMember(_) => {
-            let body = json!({ "code": NO_MEMBER, "error": error.to_string(), "status": 404 });
-            return (StatusCode::NOT_FOUND, Json(body)).into_response();
-        }
-        MemberError::Refused(_) => StatusCode::CONFLICT,
-        MemberError::Undecided(..) => StatusCode::SERVICE_UNAVAILABLE,
-    };
-    problem(status, error.to_string())
-}
-
-/// A status with its reason, for handlers that use `?`.
-struct ErrorResponse(u16, String);
-
-impl From<(u16, String)> for ErrorResponse {
-    fn from((status, why): (u16, String)) -> Self {
-        Self(status, why)
-    }
-}
-
-impl IntoResponse for ErrorResponse {
-    fn into_response(self) -> Response {
-        let status = StatusCode::from_u16(self.0);
-        problem(status.unwrap_or(StatusCode::BAD_GATEWAY), self.1)
-    }
-}
-
-/// An error response.
-fn problem(status: StatusCode, error: String) -> Response {
-    let body = json!({ "error": error, "status": status.as_u16() });
-    (status, Json(body)).into_response()
 }
 
 #[cfg(test)]

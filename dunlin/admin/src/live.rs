@@ -6,48 +6,50 @@
 
 use std::convert::Infallible;
 
-use admin_core::status::channel::ChannelFindings;
+use admin_core::routes;
+use admin_core::status::channel::{ChannelDetails, ChannelFindings};
 use admin_core::status::findings::Findings;
 use admin_core::status::overview::Overview;
 use admin_core::wire::api::contents::{Members, RecentPublication};
 use admin_core::wire::api::inspect::Channel;
+use apps_core::edit::Refusal;
 use axum::body::Body;
-use axum::extract::{Query, State};
+use axum::extract::State;
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
-use axum::http::{HeaderMap, HeaderName, StatusCode};
-use axum::response::{IntoResponse, Json, Response};
-use axum::routing::get;
-use axum::{Extension, Router};
-use dunlin_config::tokens::{Holder, Scope};
+use axum::http::{HeaderMap, HeaderName};
+use axum::response::{IntoResponse, Response};
+use dunlin_config::tokens::Scope;
 use futures_util::stream;
 use proto::inspection::{Answer, Question};
 use proto::time::{Timestamp, UnixTime};
-use serde_json::json;
 
-use super::inspect::{ChannelQuery, answer, respond};
+use super::Admin;
+use super::errands::unanswered;
+use super::inspect::{answer, channel_key};
+use super::parameters::Call;
+use super::router::{EarlyResponse, Routes};
 use super::watcher::VIEWERS_MAX;
-use super::{Admin, problem};
 
-pub(super) fn routes() -> Router<Admin> {
-    Router::new()
-        .route("/admin/watch", get(watch))
-        .route(
-            "/admin/findings",
-            get(async |State(admin): State<Admin>| Json(admin.with_view(Findings::of).await)),
-        )
-        .route(
-            "/admin/overview",
-            get(async |State(admin): State<Admin>| Json(admin.with_view(Overview::of).await)),
-        )
-        .route("/admin/channel", get(channel))
-        .route("/admin/whoami", get(whoami))
+pub(super) fn add_to(router: &mut Routes) {
+    router.other(&routes::WATCH, watch);
+    router.json(&routes::FINDINGS, findings);
+    router.json(&routes::OVERVIEW, overview);
+    router.json(&routes::CHANNEL, channel);
+}
+
+async fn findings(call: Call) -> Result<Findings, Refusal> {
+    Ok(call.admin.with_view(Findings::of).await)
+}
+
+async fn overview(call: Call) -> Result<Overview, Refusal> {
+    Ok(call.admin.with_view(Overview::of).await)
 }
 
 async fn watch(State(admin): State<Admin>, headers: HeaderMap) -> Response {
     let Some(frames) = admin.frames() else {
         let error =
             format!("this process already serves {VIEWERS_MAX} dashboards; use another one");
-        return problem(StatusCode::SERVICE_UNAVAILABLE, error);
+        return EarlyResponse::from((503, error)).into_response();
     };
     // The stream ends when its token is removed from the file.
     let is_allowed = move || admin.admit(&headers, Scope::ClusterRead).is_ok();
@@ -75,31 +77,17 @@ async fn watch(State(admin): State<Admin>, headers: HeaderMap) -> Response {
     (headers, Body::from_stream(events)).into_response()
 }
 
-async fn whoami(State(admin): State<Admin>, Extension(holder): Extension<Holder>) -> Response {
-    let scopes: Vec<_> = holder.scopes.iter().map(|scope| scope.as_str()).collect();
-    Json(json!({ "name": holder.name, "scopes": scopes, "tokens": admin.tokens.is_some() }))
-        .into_response()
-}
-
 /// The state of a channel, its delays and its latest publications. Gateways measure the channel
 /// for some seconds after each request.
-async fn channel(
-    State(admin): State<Admin>,
-    Extension(holder): Extension<Holder>,
-    Query(which): Query<ChannelQuery>,
-) -> Response {
-    let key = match which.key() {
-        Ok(key) => key,
-        Err(problem) => return *problem,
-    };
+async fn channel(call: Call) -> Result<ChannelDetails, EarlyResponse> {
+    let (key, may_read, admin) = (channel_key(&call)?, call.may_read(), call.admin);
     let mut info = match answer(&admin, Question::Channel { key: key.clone() }).await {
         Answer::Channel(info) => info,
-        other => return respond(other),
+        other => return Err(unanswered(other).into()),
     };
     let findings = admin.with_view(|seen| ChannelFindings::of(seen.board, &key, &info.owner.id));
     let findings = findings.await;
     admin.watcher.board().open(Timestamp::now(), key.clone());
-    let may_read = holder.may(Scope::ContentRead);
     let latest = match answer(&admin, Question::Latest { key }).await {
         Answer::Latest(excerpts) => {
             let now = UnixTime::now();
@@ -112,6 +100,10 @@ async fn channel(
         .members
         .take()
         .map(|members| Members::of(*members, may_read));
-    Json(json!({ "channel": Channel::from(info), "findings": findings, "latest": latest, "members": members }))
-        .into_response()
+    Ok(ChannelDetails {
+        channel: Channel::from(info),
+        findings,
+        latest,
+        members,
+    })
 }

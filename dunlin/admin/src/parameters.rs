@@ -5,41 +5,98 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::str::FromStr;
 
-use admin_core::wire::api::channels::LIMIT_MAX;
+use admin_core::routes::Parameter;
+use admin_core::wire::api::channels::{LIMIT_DEFAULT, LIMIT_MAX};
 use apps_core::edit::{Refusal, Settings};
+use axum::Extension;
+use axum::extract::{FromRequestParts, Path, Query};
+use axum::http::Uri;
+use axum::http::request::Parts;
+use dunlin_config::tokens::{Holder, Scope};
 use proto::channel::{Alphabet, ChannelKey, ChannelName};
+use serde::de::DeserializeOwned;
 
-/// Rows of a page without the parameter `limit`.
-const LIMIT_DEFAULT: usize = 100;
+use super::Admin;
+use super::router::EarlyResponse;
+
 /// Most bytes of a parameter in a query.
 const BYTES_MAX: usize = 1_024;
 
-pub(super) struct Parameters(BTreeMap<String, String>);
+/// A request that the guard has admitted, without its body.
+pub(super) struct Call {
+    pub(super) admin: Admin,
+    pub(super) holder: Holder,
+    declared: &'static [Parameter],
+    path: BTreeMap<String, String>,
+    uri: Uri,
+}
 
-impl Parameters {
-    pub(super) fn of_query(query: Option<&str>, known: &[&str]) -> Result<Self, Refusal> {
-        let mut all = Self(BTreeMap::new());
-        for (name, value) in form_urlencoded::parse(query.unwrap_or_default().as_bytes()) {
+impl FromRequestParts<Admin> for Call {
+    type Rejection = EarlyResponse;
+
+    async fn from_request_parts(parts: &mut Parts, admin: &Admin) -> Result<Self, EarlyResponse> {
+        let admitted = Extension::from_request_parts(parts, admin).await;
+        let Extension((holder, declared)) = admitted.map_err(EarlyResponse::of)?;
+        let path = Path::from_request_parts(parts, admin).await;
+        Ok(Self {
+            admin: admin.clone(),
+            holder,
+            declared,
+            path: path.map_err(EarlyResponse::of)?.0,
+            uri: parts.uri.clone(),
+        })
+    }
+}
+
+impl Call {
+    /// Whether the sender has the scope `content:read`.
+    pub(super) fn may_read(&self) -> bool {
+        self.holder.may(Scope::ContentRead)
+    }
+
+    /// Refuses a sender without that scope.
+    pub(super) fn check_content(&self, subject: &str) -> Result<(), Refusal> {
+        self.admin.check_content(self.may_read(), subject)
+    }
+
+    pub(super) fn in_path(&self, name: &str) -> &str {
+        self.path.get(name).map_or("", String::as_str)
+    }
+
+    /// The query of a route that was released without the check for unknown parameters.
+    pub(super) fn lenient_query<T: DeserializeOwned>(&self) -> Result<T, EarlyResponse> {
+        Ok(Query::try_from_uri(&self.uri).map_err(EarlyResponse::of)?.0)
+    }
+
+    pub(super) fn query(&self) -> Result<Parameters, Refusal> {
+        let mut all = Parameters(BTreeMap::new());
+        let query = self.uri.query().unwrap_or_default();
+        for (name, value) in form_urlencoded::parse(query.as_bytes()) {
             if value.len() > BYTES_MAX {
                 return Err((400, format!("{name}: at most {BYTES_MAX} bytes")));
             }
-            all.insert(&name, &value, known)?;
+            all.insert(&name, &value, self.declared)?;
         }
         Ok(all)
     }
 
-    pub(super) fn of_body(body: &Settings, known: &[&str]) -> Result<Self, Refusal> {
-        let mut all = Self(BTreeMap::new());
+    pub(super) fn parameters_in(&self, body: &Settings) -> Result<Parameters, Refusal> {
+        let mut all = Parameters(BTreeMap::new());
         for (name, value) in body {
-            all.insert(name, value.as_str().unwrap_or_default(), known)?;
+            all.insert(name, value.as_str().unwrap_or_default(), self.declared)?;
             if !value.is_string() {
                 return Err((400, format!("{name}: expected a string")));
             }
         }
         Ok(all)
     }
+}
 
-    fn insert(&mut self, name: &str, value: &str, known: &[&str]) -> Result<(), Refusal> {
+pub(super) struct Parameters(BTreeMap<String, String>);
+
+impl Parameters {
+    fn insert(&mut self, name: &str, value: &str, declared: &[Parameter]) -> Result<(), Refusal> {
+        let known = Vec::from_iter(declared.iter().map(|parameter| parameter.name));
         if !known.contains(&name) {
             return Err((
                 400,

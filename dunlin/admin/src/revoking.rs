@@ -1,12 +1,10 @@
 //! `/admin/users/revoke`: revokes the tokens of a user, or blocks it. Only gateways can send commands
 //! to owners, so the request becomes an errand for one of them.
 
-use admin_core::wire::api::revoking::{Restrictions, UserChange};
+use admin_core::routes;
+use admin_core::wire::api::revoking::{Restrictions, Revoked, UserChange};
 use admin_core::wire::errand::{Errand, Reply};
 use apps_core::edit::{Refusal, Settings};
-use axum::Router;
-use axum::response::{IntoResponse, Json, Response};
-use axum::routing::post;
 use proto::channel::{ChannelKey, ChannelName};
 use proto::id::AppId;
 use proto::standing::{self, Revocation};
@@ -14,49 +12,47 @@ use proto::time::UnixTime;
 use serde_json::json;
 
 use super::actions::ChangeRequest;
-use super::errands::{GatewayHandles, ask, gateway_of};
+use super::errands::{self, GatewayHandles, ask, gateway_of};
 use super::gateways::close_connections;
-use super::parameters::Parameters;
-use super::{Admin, ErrorResponse, NOT_A_NODE, Role};
+use super::parameters::Call;
+use super::router::{EarlyResponse, Routes};
+use super::{NOT_A_NODE, Role};
 
-pub(super) fn routes() -> Router<Admin> {
-    Router::new().route("/admin/users/revoke", post(revoke))
+pub(super) fn add_to(router: &mut Routes) {
+    router.json(&routes::REVOKE_USER, revoke);
 }
 
-async fn revoke(mut request: ChangeRequest) -> Result<Response, ErrorResponse> {
+async fn revoke(mut request: ChangeRequest) -> Result<Revoked, EarlyResponse> {
     let step = request.take_step()?;
     // A gateway cannot record an event for the cluster.
-    if request.admin.role == Role::Gateway {
+    if request.call.admin.role == Role::Gateway {
         return Err((404, NOT_A_NODE.into()).into());
     }
-    let change = parse(std::mem::take(&mut request.body))?;
-    let (admin, app, verb) = (&request.admin, change.user.app.clone(), change.verb());
+    let change = parse(&request.call, std::mem::take(&mut request.body))?;
+    let (admin, app, verb) = (&request.call.admin, change.user.app.clone(), change.verb());
     let gateway = gateway_of(admin, &app).await?;
     let checked = ask(admin, &gateway, Errand::CheckRevocation(change.clone())).await?;
-    if let Some(response) = step.respond(&change.plan(checked == true)) {
-        return Ok(response);
-    }
+    step.check(change.plan(checked == true))?;
     let blocked = change.is_block().then(|| change.user.clone());
-    let mut done = ask(admin, &gateway, Errand::Revoke(change)).await;
+    let reply = ask(admin, &gateway, Errand::Revoke(change)).await;
+    let mut done = reply.and_then(errands::parse::<Revoked>);
     // An operator also reaches the members with this id, which a standing may not concern.
-    if let Some(user) = blocked.filter(|_| done.is_ok()) {
+    if let (Some(user), Ok(done)) = (blocked, &mut done) {
         let closed = close_connections(admin, &user).await;
-        if let (Ok(restrictions), false) = (&mut done, closed.unanswered.is_empty())
-            && restrictions["members_can_return"] == true
-        {
-            restrictions["unanswered"] = json!(closed.unanswered);
+        if done.restrictions.members_can_return {
+            done.unanswered = closed.unanswered;
         }
     }
     // The event does not name the user, because every viewer reads it.
     let doubt = done.as_ref().map_or(", without a confirmation", |_| "");
     request.record(format!("{verb} a user of {app}{doubt}"));
-    Ok(Json(done?).into_response())
+    Ok(done?)
 }
 
-fn parse(mut body: Settings) -> Result<UserChange, Refusal> {
+fn parse(call: &Call, mut body: Settings) -> Result<UserChange, Refusal> {
     let times = ["issued_before", "block_s"].map(|key| body.remove_entry(key));
     let times: Settings = times.into_iter().flatten().collect();
-    let given = Parameters::of_body(&body, &["app", "user", "issued_before", "block_s"])?;
+    let given = call.parameters_in(&body)?;
     let user = ChannelName::of_user(&given.required::<String>("user")?);
     Ok(UserChange {
         user: ChannelKey {

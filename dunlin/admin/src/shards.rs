@@ -2,74 +2,54 @@
 //! them.
 
 use admin_core::actions::plans::Action;
+use admin_core::routes;
 use admin_core::wire::api::shards::{Move, Moves, Shard, Shards};
-use axum::Router;
-use axum::extract::{Path, State};
-use axum::http::StatusCode;
-use axum::response::{IntoResponse, Json, Response};
-use axum::routing::{get, post};
+use apps_core::edit::Refusal;
 use node::core::cluster::placement::requests::{PlacementRefusal, PlacementRequest};
 use node::{PlacedShard, PlacementError};
 use proto::id::NodeId;
 use proto::shard::ShardId;
 
+use super::PlacementResult;
 use super::actions::Change;
-use super::{Admin, PlacementResult, named, nodes, problem};
+use super::nodes::{named, nodes};
+use super::parameters::Call;
+use super::router::{EarlyResponse, Routes};
 
-pub(super) fn reading() -> Router<Admin> {
-    Router::new().route("/admin/shards", get(list))
+pub(super) fn add_to(router: &mut Routes) {
+    router.json(&routes::LIST_SHARDS, list);
+    router.json(&routes::MOVE_SHARD, |change| {
+        to_node(change, PlacementRequest::Move)
+    });
+    router.json(&routes::PIN_SHARD, |change| {
+        to_node(change, PlacementRequest::Pin)
+    });
+    router.json(&routes::UNPIN_SHARD, |change| {
+        place(change, PlacementRequest::Unpin)
+    });
 }
 
-pub(super) fn changing() -> Router<Admin> {
-    Router::new()
-        .route("/admin/shards/{number}/move/{node}", post(relocate))
-        .route("/admin/shards/{number}/pin/{node}", post(pin))
-        .route("/admin/shards/{number}/unpin", post(unpin))
-}
-
-async fn list(State(admin): State<Admin>) -> Response {
-    match nodes(&admin) {
-        Ok(nodes) => {
-            let shards = nodes.shards().into_iter().map(listed).collect();
-            Json(Shards { shards }).into_response()
-        }
-        Err(problem) => *problem,
-    }
-}
-
-async fn relocate(Path((number, node)): Path<(String, String)>, change: Change) -> Response {
-    to_node(&change, &number, &node, PlacementRequest::Move).await
-}
-
-async fn pin(Path((number, node)): Path<(String, String)>, change: Change) -> Response {
-    to_node(&change, &number, &node, PlacementRequest::Pin).await
-}
-
-async fn unpin(Path(number): Path<String>, change: Change) -> Response {
-    place(&change, &number, PlacementRequest::Unpin).await
+async fn list(call: Call) -> Result<Shards, Refusal> {
+    let shards = nodes(&call.admin)?
+        .shards()
+        .into_iter()
+        .map(listed)
+        .collect();
+    Ok(Shards { shards })
 }
 
 async fn to_node(
-    change: &Change,
-    number: &str,
-    node: &str,
-    request: impl FnOnce(NodeId) -> PlacementRequest,
-) -> Response {
-    match named(&change.admin, node) {
-        Ok((_, node)) => place(change, number, request(node)).await,
-        Err(problem) => *problem,
-    }
+    change: Change,
+    request: fn(NodeId) -> PlacementRequest,
+) -> Result<Moves, EarlyResponse> {
+    let (_, node) = named(&change.call.admin, change.call.in_path("node"))?;
+    place(change, request(node)).await
 }
 
-async fn place(change: &Change, number: &str, request: PlacementRequest) -> Response {
-    let nodes = match nodes(&change.admin) {
-        Ok(nodes) => nodes,
-        Err(problem) => return *problem,
-    };
-    let Ok(shard) = number.parse().map(ShardId) else {
-        let error = format!("{number} is not the number of a shard");
-        return problem(StatusCode::NOT_FOUND, error);
-    };
+async fn place(change: Change, request: PlacementRequest) -> Result<Moves, EarlyResponse> {
+    let (nodes, number) = (nodes(&change.call.admin)?, change.call.in_path("number"));
+    let shard = number.parse().map(ShardId);
+    let shard = shard.map_err(|_| (404, format!("{number} is not the number of a shard")))?;
     let action = match request.clone() {
         PlacementRequest::Move(node) => Action::Move(shard, node),
         PlacementRequest::Pin(node) => Action::Pin(shard, node),
@@ -80,24 +60,19 @@ async fn place(change: &Change, number: &str, request: PlacementRequest) -> Resp
         .await
 }
 
-fn placed(placed: PlacementResult) -> Response {
-    let error = match placed {
-        Ok(moves) => {
-            let moves = moves.into_iter().map(|(shard, to)| Move {
-                shard: shard.0,
-                to: to.to_string(),
-            });
-            let moves = moves.collect();
-            return (StatusCode::ACCEPTED, Json(Moves { moves })).into_response();
-        }
-        Err(error) => error,
-    };
-    let status = match &error {
-        PlacementError::Unplaceable(PlacementRefusal::Refused(_)) => StatusCode::CONFLICT,
-        PlacementError::Unplaceable(_) => StatusCode::NOT_FOUND,
-        PlacementError::Undecided(..) => StatusCode::SERVICE_UNAVAILABLE,
-    };
-    problem(status, error.to_string())
+fn placed(placed: PlacementResult) -> Result<Moves, Refusal> {
+    let moves = placed.map_err(|error| match &error {
+        PlacementError::Unplaceable(PlacementRefusal::Refused(_)) => (409, error.to_string()),
+        PlacementError::Unplaceable(_) => (404, error.to_string()),
+        PlacementError::Undecided(..) => (503, error.to_string()),
+    })?;
+    let moves = moves.into_iter().map(|(shard, to)| Move {
+        shard: shard.0,
+        to: to.to_string(),
+    });
+    Ok(Moves {
+        moves: moves.collect(),
+    })
 }
 
 fn listed(shard: PlacedShard) -> Shard {

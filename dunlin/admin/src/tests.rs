@@ -15,6 +15,8 @@ use proto_bus::MemoryBus;
 use serde_json::Value;
 
 use super::*;
+use dunlin_config::tokens::Scope;
+use serde_json::json;
 
 mod access;
 
@@ -147,7 +149,7 @@ fn busy(channel: &str, load_per_s: f64) -> BusyChannel {
     }
 }
 
-fn admin(ready: Result<(), String>) -> Admin {
+pub(crate) fn admin(ready: Result<(), String>) -> Admin {
     let exporter =
         Exporter::new(Vec::new(), Arc::new(MemoryBus::default()), &[], "unknown").unwrap();
     Admin {
@@ -156,7 +158,10 @@ fn admin(ready: Result<(), String>) -> Admin {
         hosts: ["ops.example".parse().unwrap()].into(),
         exporter: Arc::new(exporter),
         ready: Arc::new(move || ready.clone()),
-        status: json!({}),
+        status: Status {
+            name: "dev".into(),
+            ..Status::default()
+        },
         inspector: Arc::new(Cluster),
         nodes: Some(Arc::new(Cluster)),
         role: Role::Node,
@@ -354,7 +359,7 @@ async fn get(admin: Admin, path: &str) -> (u16, String) {
 }
 
 async fn answer(admin: Admin, request: Request) -> (u16, String) {
-    let answer = admin.routes().call(request);
+    let answer = Routes::all(admin).into_router().call(request);
     let answer = answer.await.unwrap_or_else(|never| match never {});
     let status = answer.status().as_u16();
     let body = answer.into_body().collect().await.unwrap().to_bytes();

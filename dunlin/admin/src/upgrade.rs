@@ -1,22 +1,18 @@
 //! `/admin/upgrade`: the formats of all processes, and the last step of an upgrade.
 
+use admin_core::routes;
 use admin_core::status::upgrade::Upgrade;
-use axum::Router;
-use axum::extract::State;
-use axum::http::StatusCode;
-use axum::response::{Json, Response};
-use axum::routing::{get, post};
+use apps_core::edit::Refusal;
 use proto::format::Format;
 
 use super::actions::ChangeRequest;
-use super::{Admin, NOT_A_NODE, problem};
+use super::parameters::Call;
+use super::router::Routes;
+use super::{Admin, NOT_A_NODE};
 
-pub(super) fn reading() -> Router<Admin> {
-    Router::new().route("/admin/upgrade", get(show))
-}
-
-pub(super) fn changing() -> Router<Admin> {
-    Router::new().route("/admin/upgrade/finish", post(finish))
+pub(super) fn add_to(router: &mut Routes) {
+    router.json(&routes::UPGRADE, show);
+    router.json(&routes::FINISH_UPGRADE, finish);
 }
 
 impl Admin {
@@ -28,21 +24,21 @@ impl Admin {
     }
 }
 
-async fn show(State(admin): State<Admin>) -> Result<Json<Upgrade>, Response> {
-    let upgrade = admin.with_view(Upgrade::of).await;
-    upgrade.map(Json).map_err(unavailable)
+async fn show(call: Call) -> Result<Upgrade, Refusal> {
+    call.admin.with_view(Upgrade::of).await.map_err(unavailable)
 }
 
-async fn finish(request: ChangeRequest) -> Result<Json<Upgrade>, Response> {
-    let Some(tenants) = &request.admin.tenants else {
-        return Err(problem(StatusCode::NOT_FOUND, NOT_A_NODE.into()));
+async fn finish(request: ChangeRequest) -> Result<Upgrade, Refusal> {
+    let Some(tenants) = &request.call.admin.tenants else {
+        return Err((404, NOT_A_NODE.into()));
     };
     // A request for a plan must not be carried out.
     if !request.body.is_empty() {
         let error = "this request takes no body; GET /admin/upgrade shows what it would do";
-        return Err(problem(StatusCode::BAD_REQUEST, error.into()));
+        return Err((400, error.into()));
     }
     let mut upgrade = request
+        .call
         .admin
         .with_view(Upgrade::of)
         .await
@@ -51,7 +47,7 @@ async fn finish(request: ChangeRequest) -> Result<Json<Upgrade>, Response> {
         let error = format!(
             "the upgrade cannot be finished: {why}. Start these processes with this version, or remove them"
         );
-        return Err(problem(StatusCode::CONFLICT, error));
+        return Err((409, error));
     }
     if upgrade.is_pending() {
         tenants
@@ -61,9 +57,9 @@ async fn finish(request: ChangeRequest) -> Result<Json<Upgrade>, Response> {
         request.record(format!("raised the format to {}", Format::LATEST));
         upgrade.format = upgrade.latest;
     }
-    Ok(Json(upgrade))
+    Ok(upgrade)
 }
 
-fn unavailable(why: String) -> Response {
-    problem(StatusCode::SERVICE_UNAVAILABLE, why)
+fn unavailable(why: String) -> Refusal {
+    (503, why)
 }

@@ -2,29 +2,30 @@
 
 use std::sync::Arc;
 
+use admin_core::routes;
 use admin_core::wire::api::usage::{APPS_PER_PAGE, AppAccess, AppRange, AppUsage, Usage};
 use admin_core::wire::errand::Errand;
 use apps_core::edit::Refusal;
-use axum::extract::{RawQuery, State};
-use axum::response::Json;
 use dunlin_apps::Listing;
 use proto::inspection::Question;
 use serde_json::json;
 
 use super::errands::{self, GatewayHandles, QUICK};
-use super::parameters::Parameters;
-use super::{Admin, ErrorResponse, Role, apps};
+use super::parameters::Call;
+use super::router::Routes;
+use super::{Admin, Role, apps};
 
-pub(super) async fn show(
-    State(admin): State<Admin>,
-    RawQuery(query): RawQuery,
-) -> Result<Json<Usage>, ErrorResponse> {
-    let given = Parameters::of_query(query.as_deref(), &["prefix", "after"])?;
+pub(super) fn add_to(router: &mut Routes) {
+    router.json(&routes::USAGE, show);
+}
+
+async fn show(call: Call) -> Result<Usage, Refusal> {
+    let given = call.query()?;
     let range = AppRange {
         prefix: given.optional("prefix")?.unwrap_or_default(),
         after: given.optional("after")?.unwrap_or_default(),
     };
-    Ok(Json(of_cluster(&admin, range).await?))
+    of_cluster(&call.admin, range).await
 }
 
 pub(super) async fn of_cluster(admin: &Admin, range: AppRange) -> Result<Usage, Refusal> {

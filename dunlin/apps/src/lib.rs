@@ -310,7 +310,7 @@ known.cloned()
             || self.database.is_none()
             || self.mirror.declarations().next().is_some();
         apps.undeclared = self.mirror.undeclared();
-        let duplicates = listed.iter().filter_map(Problem::of_duplicate);
+        let duplicates = listed.iter().filter_map(problems::of_duplicate);
         let problems: Vec<_> = self
             .problems
             .values()

@@ -29,6 +29,7 @@ mod table;
 pub mod token;
 pub mod top;
 pub mod upgrade;
+mod url;
 
 use dunlin_config::app_argument::{AppArgument, AppText};
 use dunlin_config::exit::{Exit, Failure};

@@ -8,6 +8,7 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{Event, Kind, Operation, Subject};
@@ -54,7 +55,8 @@ struct Queue {
 }
 
 /// The errors of one app that have one cause.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "ErrorGroup")]
 pub struct Group {
     /// `None`: the app is not known, or too many apps have errors.
     pub app: Option<AppId>,

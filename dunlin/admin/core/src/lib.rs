@@ -10,13 +10,14 @@
 //! ```
 //!
 //! Each layer uses only those before it: [`text`], [`wire`], [`stats`], [`events`], [`status`], [`console`],
-//! [`actions`].
+//! [`actions`], [`routes`].
 
 pub mod actions;
 pub mod console;
 pub mod events;
 #[cfg(test)]
 mod golden;
+pub mod routes;
 pub mod stats;
 pub mod status;
 pub mod text;

@@ -32,6 +32,7 @@ use crate::Admin;
 use crate::access::names_user;
 use crate::errands::{GatewayHandles, unanswered};
 use crate::inspect::answer;
+use admin_core::wire::api::channels::Receipt;
 
 /// Shards that are asked at once.
 const QUERIES_MAX: usize = 64;
@@ -264,7 +265,10 @@ impl<'a> Owners<'a> {
     pub(crate) async fn publish(&self, event: TestEvent) -> Reply {
         let accepted = self.inspector.publish(self.order(event)?).await;
         let position = accepted.map_err(refusal)?.position;
-        Ok(json!({ "position": position.to_string(), "offset": position.offset.0 }))
+        Ok(json!(Receipt {
+            offset: position.offset.0,
+            position: position.to_string()
+        }))
     }
 
     async fn query(&self, shard: Option<ShardId>, what: QueryKind) -> Result<QueryAnswer, Refusal> {

@@ -7,6 +7,7 @@
 
 mod compat;
 pub mod edit;
+pub mod problem;
 pub mod quota;
 
 use std::collections::BTreeMap;

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use admin_core::routes;
 use clap::Args;
 use dunlin_config::exit::{Exit, Failure};
 use futures_util::future::join_all;
@@ -135,7 +136,13 @@ async fn check(addresses: watch::Receiver<BTreeSet<SocketAddr>>, nodes: &watch::
 /// `None`: the node does not answer.
 async fn is_ready(address: SocketAddr) -> Option<bool> {
     let server: Server = address.to_string().parse().ok()?;
-    let answer = server.connect().await.ok()?.get("/readyz").await.ok()?;
+    let answer = server
+        .connect()
+        .await
+        .ok()?
+        .get(routes::READY.path())
+        .await
+        .ok()?;
     Some(answer.status().is_success())
 }
 

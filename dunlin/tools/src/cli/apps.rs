@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use admin_core::routes;
 use apps_core::edit::Settings;
 use clap::{Args, Subcommand};
 use dunlin_config::exit::{Exit, Failure};
@@ -13,6 +14,7 @@ use serde_json::Value;
 use super::console::Confirmation;
 use super::inspect::{AdminTarget, print};
 use super::table::Table;
+use crate::cli::url::Url;
 use crate::terminal::{self, note, printable};
 
 #[derive(Debug, Args)]
@@ -86,8 +88,10 @@ pub fn run(options: &Options) -> Result<(), Failure> {
         Command::Remove(app) => ("remove", app, Settings::new()),
     };
     let (id, at) = (&target.id, &target.at);
-    let path = format!("/admin/apps/{id}/{verb}");
-    let Some(answer) = target.confirmation.submit(at, &path, body.into())? else {
+    let url = Url::of(&routes::CHANGE_APP)
+        .with("id", id)
+        .with("verb", verb);
+    let Some(answer) = target.confirmation.submit(at, url.as_str(), body.into())? else {
         return Ok(());
     };
     if answer["overridden"] == true {
@@ -155,7 +159,7 @@ impl Keys {
 }
 
 fn list(at: &AdminTarget) -> Result<(), Failure> {
-    let answer: Value = at.parse_answer(&at.read("/admin/apps")?)?;
+    let answer: Value = at.parse_answer(&at.read(routes::LIST_APPS.path())?)?;
     if at.json {
         return print(&format!("{}\n", terminal::json(answer.to_string())));
     }

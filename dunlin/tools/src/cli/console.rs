@@ -16,17 +16,14 @@ use admin_core::wire::api::plan::Plan;
 use clap::{Args, Subcommand};
 use dunlin_config::exit::{Exit, Failure};
 use dunlin_config::{app_argument, values};
-use hyper::StatusCode;
 use proto::channel::{Alphabet, ChannelKey, ChannelName};
 use proto::id::{AppId, ConnectionId};
 use proto::mastodon;
 use serde::Serialize;
-use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 pub(super) use self::clients::rules;
 use super::inspect::{AdminTarget, print};
-use crate::client::problem;
 use crate::terminal::{self, note, one_line};
 
 /// Further subcommands of `dunlin inspect`.
@@ -181,37 +178,6 @@ impl Confirmation {
             plan.expect
         ));
         Ok(None)
-    }
-}
-
-/// The path and the query of a GET request.
-#[derive(Debug, Clone)]
-struct Route(String);
-
-impl Route {
-    fn new(below_admin: &str) -> Self {
-        Self(format!("/admin/{below_admin}"))
-    }
-
-    fn with(&self, name: &str, value: &(impl ToString + ?Sized)) -> Self {
-        let value: String = form_urlencoded::byte_serialize(value.to_string().as_bytes()).collect();
-        let separator = if self.0.contains('?') { '&' } else { '?' };
-        Self(format!("{}{separator}{name}={value}", self.0))
-    }
-
-    fn with_optional(&self, name: &str, value: Option<&impl ToString>) -> Self {
-        value.map_or_else(|| self.clone(), |value| self.with(name, value))
-    }
-
-    fn get<T: DeserializeOwned>(&self, at: &AdminTarget) -> Result<T, Failure> {
-        let response = super::runtime()?.block_on(at.get(&self.0));
-        match response.map_err(|error| Exit::Unavailable.with(error))? {
-            (StatusCode::OK, text) => at.parse_answer(&text),
-            (status @ StatusCode::BAD_REQUEST, text) => {
-                Err(Exit::Usage.because(problem(status, &text)))
-            }
-            (status, text) => Err(Exit::Unavailable.because(at.refused(status, &text))),
-        }
     }
 }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::io::{ErrorKind, Write};
 
+use admin_core::routes;
 use admin_core::wire::api::inspect::{
     Channel, Event, Events, Gateways, Nodes, ProcessRef, Shard, ShardDetails, Shards,
 };
@@ -18,6 +19,7 @@ use serde::de::DeserializeOwned;
 
 use super::console::{self, ChannelChoice};
 use super::table::Table;
+use crate::cli::url::Url;
 use crate::client::{Connection, Server, code, problem};
 use crate::terminal::{json, one_line};
 
@@ -100,23 +102,29 @@ pub fn run(options: &Options) -> Result<(), Failure> {
     let text = match &options.question {
         Question::Shards { all, at } => {
             let all = *all;
-            at.ask("shards", move |shards| print_shards(&shards, all))
+            at.ask(&Url::of(&routes::INSPECT_SHARDS), move |shards| {
+                print_shards(&shards, all)
+            })
         }
-        Question::Shard { number, at } => at.ask(&format!("shard?number={number}"), |shard| {
-            print_shard(&shard)
+        Question::Shard { number, at } => at.ask(
+            &Url::of(&routes::INSPECT_SHARD).with("number", number),
+            |shard| print_shard(&shard),
+        ),
+        Question::Nodes { at } => at.ask(&Url::of(&routes::INSPECT_NODES), |nodes| {
+            print_nodes(&nodes)
         }),
-        Question::Nodes { at } => at.ask("nodes", |nodes| print_nodes(&nodes)),
-        Question::Gateways { at } => at.ask("gateways", |gateways| print_gateways(&gateways)),
-        Question::Events { at } => at.ask("events", |events| print_events(&events)),
+        Question::Gateways { at } => at.ask(&Url::of(&routes::INSPECT_GATEWAYS), |gateways| {
+            print_gateways(&gateways)
+        }),
+        Question::Events { at } => at.ask(&Url::of(&routes::INSPECT_EVENTS), |events| {
+            print_events(&events)
+        }),
         Question::Busiest(options) => busiest::ask(options),
         Question::Console(question) => return console::inspect(question),
         Question::Channel { channel, at } => {
             let key = channel.key(at)?;
-            let mut query = form_urlencoded::Serializer::new(String::from("channel?"));
-            query
-                .append_pair("app", key.app.as_str())
-                .append_pair("name", key.channel.as_str());
-            at.ask(&query.finish(), |channel| {
+            let url = Url::of(&routes::INSPECT_CHANNEL).with("app", &key.app);
+            at.ask(&url.with("name", &key.channel), |channel| {
                 print_channel(&channel) + &console::rules(at, &key)
             })
         }
@@ -135,21 +143,17 @@ pub(super) fn print(text: &str) -> Result<(), Failure> {
 }
 
 impl AdminTarget {
-    /// Requests `/admin/inspect/{question}`, and returns the text to print.
+    /// Requests a URL, and returns the text to print.
     pub(super) fn ask<T: DeserializeOwned>(
         &self,
-        question: &str,
+        url: &Url<T>,
         print: impl FnOnce(T) -> String,
     ) -> Result<String, Failure> {
-        let text = self.fetch(question)?;
+        let text = self.read(url.as_str())?;
         if self.json {
             return Ok(format!("{}\n", json(text.trim_end())));
         }
         Ok(print(self.parse_answer(&text)?))
-    }
-
-    pub(super) fn fetch(&self, question: &str) -> Result<String, Failure> {
-        self.read(&format!("/admin/inspect/{question}"))
     }
 
     /// Requests the state below any path.

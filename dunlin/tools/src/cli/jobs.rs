@@ -1,6 +1,7 @@
 //! `dunlin jobs`: webhook deliveries that wait or have failed.
 
-use admin_core::wire::api::jobs::JobList;
+use admin_core::routes;
+use admin_core::wire::api::jobs::{JobChange, JobList};
 use clap::{Args, Subcommand};
 use dunlin_config::exit::{Exit, Failure};
 use dunlin_config::{app_argument, values};
@@ -9,6 +10,7 @@ use serde_json::{Value, json};
 
 use super::inspect::{AdminTarget, print};
 use super::table::Table;
+use crate::cli::url::Url;
 use crate::terminal::{self, note, printable};
 
 #[derive(Debug, Args)]
@@ -57,8 +59,8 @@ pub fn run(options: &Options) -> Result<(), Failure> {
     match &options.command {
         None => options.list.list(),
         Some(Command::List(filter)) => filter.list(),
-        Some(Command::Retry(filter)) => filter.change("retry", "retried"),
-        Some(Command::Delete(filter)) => filter.change("delete", "deleted"),
+        Some(Command::Retry(filter)) => filter.change(&routes::RETRY_JOBS, "retry", "retried"),
+        Some(Command::Delete(filter)) => filter.change(&routes::DELETE_JOBS, "delete", "deleted"),
     }
 }
 
@@ -76,10 +78,11 @@ impl Filter {
     }
 
     fn list(&self) -> Result<(), Failure> {
-        let query = form_urlencoded::Serializer::new(String::new())
-            .extend_pairs(self.pairs())
-            .finish();
-        let text = self.at.read(&format!("/admin/jobs?{query}"))?;
+        let url = Url::of(&routes::LIST_JOBS);
+        let url = self
+            .pairs()
+            .fold(url, |url, (name, value)| url.with(name, value));
+        let text = self.at.read(url.as_str())?;
         let JobList { jobs, silent } = self.at.parse_answer(&text)?;
         for node in silent {
             note(format_args!(
@@ -93,16 +96,19 @@ impl Filter {
         })
     }
 
-    fn change(&self, verb: &str, done: &str) -> Result<(), Failure> {
+    fn change(
+        &self,
+        route: &routes::Route<JobChange>,
+        verb: &str,
+        done: &str,
+    ) -> Result<(), Failure> {
         if self.pairs().next().is_none() && !self.all {
             return Err(Exit::Usage.because(format!(
                 "name the jobs to {verb}: an id, a filter such as --state failed, or --all"
             )));
         }
         let filter: Value = self.pairs().collect();
-        let answer = self
-            .at
-            .submit(&format!("/admin/jobs/{verb}"), &json!({ "filter": filter }))?;
+        let answer = self.at.submit(route.path(), &json!({ "filter": filter }))?;
         print(&if self.at.json {
             format!("{answer}\n")
         } else {

@@ -7,6 +7,7 @@ use std::fmt::Write as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use admin_core::routes;
 use admin_core::wire::api::inspect::Nodes;
 use check::Check;
 use clap::{Args, Subcommand};
@@ -16,6 +17,7 @@ use proto::id::NodeId;
 use remove::Remove;
 
 use super::inspect::{AdminTarget, print, print_nodes};
+use crate::cli::url::Url;
 use crate::terminal::json;
 
 /// How often to check whether a draining node still owns shards.
@@ -119,7 +121,9 @@ impl Recover {
 
 pub fn run(options: &Options) -> Result<(), Failure> {
     match &options.command {
-        Command::List { at } => print(&at.ask("nodes", |nodes| print_nodes(&nodes))?),
+        Command::List { at } => print(&at.ask(&Url::of(&routes::INSPECT_NODES), |nodes| {
+            print_nodes(&nodes)
+        })?),
         Command::Drain { name, wait_s, at } => {
             print(&at.drain(name, Duration::from_secs(*wait_s))?)
         }
@@ -132,11 +136,11 @@ pub fn run(options: &Options) -> Result<(), Failure> {
 impl AdminTarget {
     /// Drains a node, and waits until it owns no shards.
     fn drain(&self, name: &NodeId, patience: Duration) -> Result<String, Failure> {
-        let text = self.change(&format!("/admin/nodes/{name}/drain"))?;
+        let text = self.change(Url::of(&routes::DRAIN_NODE).with("name", name).as_str())?;
         let runtime = super::runtime()?;
         let until = super::now() + patience;
         loop {
-            let nodes: Nodes = self.parse_answer(&self.fetch("nodes")?)?;
+            let nodes: Nodes = self.parse_answer(&self.read(routes::INSPECT_NODES.path())?)?;
             let left = nodes.nodes.iter().find(|node| node.name == name.as_str());
             let left = left.map_or(0, |node| node.shards);
             let has_time = super::now() < until;

@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
+use admin_core::routes;
 use admin_core::wire::api::inspect::ShardDetails;
 use admin_core::wire::api::shards::{Moves, Shard, Shards};
 use clap::{Args, Subcommand};
@@ -11,6 +12,7 @@ use proto::id::NodeId;
 
 use super::inspect::{AdminTarget, print};
 use super::table::Table;
+use crate::cli::url::Url;
 use crate::terminal::json;
 
 /// How often to check whether a shard has arrived.
@@ -90,13 +92,13 @@ pub fn run(options: &Options) -> Result<(), Failure> {
             node,
             wait,
             at,
-        } => at.place("move", *number, node, wait),
+        } => at.place(&routes::MOVE_SHARD, *number, node, wait),
         Command::Pin {
             number,
             node,
             wait,
             at,
-        } => at.place("pin", *number, node, wait),
+        } => at.place(&routes::PIN_SHARD, *number, node, wait),
         Command::Unpin { number, at } => at.unpin(*number),
     };
     print(&text?)
@@ -104,7 +106,7 @@ pub fn run(options: &Options) -> Result<(), Failure> {
 
 impl AdminTarget {
     fn list(&self, pinned: bool) -> Result<String, Failure> {
-        let text = self.read("/admin/shards")?;
+        let text = self.read(routes::LIST_SHARDS.path())?;
         if self.json && !pinned {
             return Ok(format!("{}\n", json(text.trim_end())));
         }
@@ -121,7 +123,11 @@ impl AdminTarget {
     }
 
     fn unpin(&self, number: u16) -> Result<String, Failure> {
-        let text = self.change(&format!("/admin/shards/{number}/unpin"))?;
+        let text = self.change(
+            Url::of(&routes::UNPIN_SHARD)
+                .with("number", &number)
+                .as_str(),
+        )?;
         if self.json {
             return Ok(format!("{}\n", json(text.trim_end())));
         }
@@ -129,8 +135,15 @@ impl AdminTarget {
     }
 
     /// Moves or pins a shard, and waits until the node owns it.
-    fn place(&self, how: &str, number: u16, node: &NodeId, wait: &Wait) -> Result<String, Failure> {
-        let text = self.change(&format!("/admin/shards/{number}/{how}/{node}"))?;
+    fn place(
+        &self,
+        route: &'static routes::Route<Moves>,
+        number: u16,
+        node: &NodeId,
+        wait: &Wait,
+    ) -> Result<String, Failure> {
+        let url = Url::of(route).with("number", &number).with("node", node);
+        let text = self.change(url.as_str())?;
         let moves: Moves = self.parse_answer(&text)?;
         let patience = Duration::from_secs(wait.wait_s);
         let is_there = self.waits_for(number, node, patience)?;
@@ -164,7 +177,11 @@ impl AdminTarget {
         let until = super::now() + patience;
         loop {
             // While the shard moves, there may be no answer.
-            let text = self.fetch(&format!("shard?number={number}"));
+            let text = self.read(
+                Url::of(&routes::INSPECT_SHARD)
+                    .with("number", &number)
+                    .as_str(),
+            );
             let shard = text.and_then(|text| self.parse_answer::<ShardDetails>(&text));
             if shard.is_ok_and(|shard| shard.owner.id == node.as_str()) {
                 return Ok(true);

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use admin_core::routes;
 use admin_core::status::findings::{Findings, Question, State};
 use admin_core::text::words::length;
 use clap::Args;
@@ -54,11 +55,11 @@ impl Options {
     /// The text to print, and whether the expected answer is yes.
     fn ask(&self) -> Result<(String, bool), Failure> {
         if self.ready {
-            let answer = super::runtime()?.block_on(self.at.get("/readyz"));
+            let answer = super::runtime()?.block_on(self.at.get(routes::READY.path()));
             let (status, text) = answer.map_err(|error| Exit::Unavailable.with(error))?;
             return Ok((printable(&text), status.is_success()));
         }
-        let text = self.at.read("/admin/findings")?;
+        let text = self.at.read(routes::FINDINGS.path())?;
         let findings: Findings = self.at.parse_answer(&text)?;
         let question = if self.can_restart {
             Question::Restart

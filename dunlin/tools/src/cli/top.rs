@@ -3,6 +3,7 @@
 use std::io::{IsTerminal, stdout};
 use std::time::Duration;
 
+use admin_core::routes;
 use admin_core::status::overview::Overview;
 use admin_core::wire::vitals::Process;
 use clap::Args;
@@ -28,9 +29,9 @@ pub struct Options {
 pub fn run(options: &Options) -> Result<(), Failure> {
     let at = &options.at;
     if at.json {
-        return print(&format!("{}\n", json(at.read("/admin/overview")?)));
+        return print(&format!("{}\n", json(at.read(routes::OVERVIEW.path())?)));
     }
-    let ask = || at.parse_answer::<Overview>(&at.read("/admin/overview")?);
+    let ask = || at.parse_answer::<Overview>(&at.read(routes::OVERVIEW.path())?);
     let mut overview = ask()?;
     if options.once || !stdout().is_terminal() {
         return print(&text(&overview, usize::MAX));

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use admin_core::routes;
 use admin_core::status::upgrade::Upgrade;
 use clap::Args;
 use dunlin_config::exit::{Exit, Failure};
@@ -34,7 +35,7 @@ pub fn run(options: &Options) -> Result<(), Failure> {
 
 fn attempt(options: &Options) -> Result<(), Failure> {
     let at = &options.at;
-    let mut text = at.read("/admin/upgrade")?;
+    let mut text = at.read(routes::UPGRADE.path())?;
     let upgrade: Upgrade = at.parse_answer(&text)?;
     // During a rollout, the server that answers may be of an earlier version, which knows no later format.
     if options.wait_s.is_some() && upgrade.latest < Format::LATEST.into() {
@@ -52,7 +53,7 @@ fn attempt(options: &Options) -> Result<(), Failure> {
         if !options.yes {
             confirm(&upgrade)?;
         }
-        text = at.change("/admin/upgrade/finish")?;
+        text = at.change(routes::FINISH_UPGRADE.path())?;
     }
     if at.json {
         return print(&format!("{}\n", json(text.trim_end())));

@@ -4,6 +4,7 @@ use proto::app::App;
 use proto::channel::{ChannelKey, ChannelKind};
 use proto::namespace::{ClientHistory, Key, Namespace, Namespaces, Presence, Slow, Standby};
 use proto::rules::{Origin, RuleBook};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::text::words::{count, counted, length};
@@ -13,7 +14,7 @@ const NAME: &str = "the name";
 const TABLE: &str = "[apps.centrifuge]";
 
 /// One rule.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Rule {
     pub name: String,
     pub text: String,

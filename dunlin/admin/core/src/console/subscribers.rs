@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use proto::console::Connection;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::console::SAMPLE_MAX;
@@ -24,7 +25,7 @@ pub struct ChannelPart {
     pub owner_rules: Vec<Rule>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Subscribers {
     /// At the gateways that have answered.
     pub subscribers: u64,

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use proto::inspection::EventKind;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::text::words::{counted, duration, length, list, shards};
@@ -17,7 +18,7 @@ const OPEN_MAX: usize = 8;
 const LISTED_MAX: usize = 100;
 
 /// Events with one cause.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Incident {
     /// For links.
     pub id: String,
@@ -36,8 +37,9 @@ pub struct Incident {
 }
 
 /// For filters.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
+#[schemars(rename = "IncidentKind")]
 pub enum Kind {
     Failure,
     Action,
@@ -45,7 +47,8 @@ pub enum Kind {
 }
 
 /// One step of an incident.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "IncidentStep")]
 pub struct Step {
     pub after_ms: u64,
     pub text: String,

@@ -10,15 +10,28 @@ use proto::channel::ChannelKey;
 use proto::id::NodeId;
 use proto::inspection::{BusyChannel, HotReason};
 use proto::timing::Timing;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::stats::board::{Board, Trace, mean_us};
 use crate::stats::hot::{Deliveries, ListedChannel};
 use crate::text::words::{count, counted, duration};
+use crate::wire::api::contents::{Members, RecentPublication};
+use crate::wire::api::inspect::Channel;
 use crate::wire::vitals::Trend;
 
+/// State, delays and latest publications of a channel.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct ChannelDetails {
+    pub channel: Channel,
+    pub findings: ChannelFindings,
+    /// `None` if the owner has not answered.
+    pub latest: Option<Vec<RecentPublication>>,
+    pub members: Option<Members>,
+}
+
 /// What is known about one channel, apart from its state at the owner.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ChannelFindings {
     /// The verdict in a few words.
     pub say: String,
@@ -36,14 +49,14 @@ pub struct ChannelFindings {
 }
 
 /// One part of the way from the publisher to the last subscriber.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Stage {
     pub name: String,
     pub mean_us: u64,
 }
 
 /// A channel at one gateway.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct GatewayShare {
     pub subscribers: Option<u64>,
     pub delay_us: Option<u32>,

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use proto::condition::{Depth, Impact};
 use proto::inspection::EventKind;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::status::problems::Problem;
@@ -29,7 +30,7 @@ pub(crate) mod slow;
 const NEWS: Duration = Duration::from_secs(900);
 
 /// A question of an operator.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Question {
     /// Is everything served?
@@ -43,8 +44,9 @@ pub enum Question {
 }
 
 /// What an answer means for the operator.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
+#[schemars(rename = "FindingState")]
 pub enum State {
     /// Nothing has to be done.
     Good,
@@ -57,7 +59,7 @@ pub enum State {
 }
 
 /// The answer to one question.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Finding {
     /// The question.
     pub question: Question,
@@ -74,7 +76,7 @@ pub struct Finding {
 }
 
 /// The answers to all questions.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Findings {
     /// The most important fact, and what to do about it.
     pub headline: String,

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use proto::id::{AppId, NodeId};
 use proto::inspection::{GatewayInfo, NodeInfo};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::events::incidents::{self, Incident};
@@ -21,7 +22,7 @@ mod channels;
 pub use channels::{ChannelRow, ShardRow, largest};
 
 /// The state of the whole cluster, as the first page of the dashboard shows it.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Overview {
     /// Milliseconds since 1970.
     pub at: u64,
@@ -55,13 +56,13 @@ pub struct Overview {
 }
 
 /// A figure of the whole cluster.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Figure {
     pub now: Option<u64>,
     pub trend: Trend,
 }
 
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct NodeRow {
     /// What needs attention; empty if nothing does.
     pub note: String,
@@ -80,7 +81,7 @@ pub struct NodeRow {
     pub memory: Option<MemoryVitals>,
 }
 
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct GatewayRow {
     /// What needs attention; empty if nothing does.
     pub note: String,
@@ -102,7 +103,8 @@ pub struct GatewayRow {
 }
 
 /// All shards, by number.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "ShardSummary")]
 pub struct Shards {
     pub version: u64,
     /// `owners` and `standbys` are places in this list.

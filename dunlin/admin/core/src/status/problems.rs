@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proto::condition::{Condition, Depth, Impact, NAMED_MAX};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::status::seen::ClusterView;
@@ -12,7 +13,8 @@ use crate::text::words::{count, list, names_or_count};
 const SUBJECT_MAX: usize = 60;
 
 /// One kind of condition in the whole cluster. The first fields are those of a [`Condition`].
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Condition")]
 pub struct Problem {
     pub name: String,
     pub impact: Impact,

@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 
 use proto::format::Format;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::stats::board::LastVitals;
@@ -16,7 +17,7 @@ use crate::wire::vitals::Process;
 use crate::wire::vitals::{KEYS_MAX, PendingSettings};
 
 /// The formats of a cluster and its processes.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Upgrade {
     /// The format in which the cluster writes.
     pub format: u8,
@@ -31,7 +32,7 @@ pub struct Upgrade {
 }
 
 /// A node or a gateway. Version and format are `None` without current vitals.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ProcessFormat {
     /// `node` or `gateway`.
     pub role: String,

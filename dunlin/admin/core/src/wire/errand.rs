@@ -16,6 +16,7 @@ use proto::console::traces::Poll;
 use proto::id::AppId;
 use proto::payload::PayloadLimit;
 use proto::position::{Epoch, Offset};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -75,13 +76,15 @@ pub enum Errand {
 pub type Reply = Result<Value, Refusal>;
 
 /// A process. A node and a gateway can have the same name.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct Peer {
     pub role: PeerRole,
     pub name: String,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum PeerRole {
     Node,
@@ -101,7 +104,7 @@ impl PeerRole {
 }
 
 /// A process whose part is missing in a response.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MissingPeer {
     #[serde(flatten)]
     pub peer: Peer,

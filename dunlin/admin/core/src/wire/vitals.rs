@@ -14,6 +14,7 @@ use proto::payload::PayloadLimit;
 use proto::probe::Evidence;
 use proto::shard::ShardId;
 use proto::timing::Timing;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::entry::Entry;
@@ -29,7 +30,7 @@ pub const APPS_MAX: usize = 16;
 pub type Trend = Vec<u32>;
 
 /// What all processes report.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Process {
     pub version: String,
@@ -130,7 +131,7 @@ fn fits_vitals(part: &impl Serialize, limit: PayloadLimit) -> bool {
 }
 
 /// The memory of a node's shards.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct MemoryVitals {
     /// 0: there is no budget.
@@ -202,7 +203,7 @@ pub struct GatewayVitals {
 }
 
 /// The requests of one app that have one outcome.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Requests {
     /// `None`: it is not known.
     pub app: Option<AppId>,
@@ -220,7 +221,7 @@ pub struct CallerRefusals {
 }
 
 /// How often clients of a gateway had trouble.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ClientProblems {
     /// A client read too slowly.
@@ -358,7 +359,7 @@ impl DeliveryVitals {
 pub const KEYS_MAX: usize = 50;
 
 /// The settings of a process whose effect depends on the format.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct PendingSettings {
     /// The values in its `[[namespaces]]` that gateways apply.

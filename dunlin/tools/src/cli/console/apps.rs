@@ -1,13 +1,15 @@
 //! `dunlin inspect apps`: the use, the limits and the errors of each app.
 
+use admin_core::routes;
 use admin_core::wire::api::usage::Usage;
 use clap::Args;
 use dunlin_config::exit::Failure;
 use proto::id::AppId;
 
 use super::text::{note_missing, word};
-use super::{AdminTarget, Route, show};
+use super::{AdminTarget, show};
 use crate::cli::table::Table;
+use crate::cli::url::Url;
 use crate::terminal::note;
 
 #[derive(Debug, Args)]
@@ -20,7 +22,7 @@ pub(crate) struct Options {
 }
 
 pub(super) fn run(Options { prefix, at }: &Options) -> Result<(), Failure> {
-    let route = Route::new("apps/usage").with_optional("prefix", prefix.as_ref());
+    let route = Url::of(&routes::USAGE).with_optional("prefix", prefix.as_ref());
     let mut all: Usage = route.get(at)?;
     while let Some(next) = &all.next {
         let mut page: Usage = route.with("after", next).get(at)?;
@@ -44,7 +46,7 @@ pub(super) fn run(Options { prefix, at }: &Options) -> Result<(), Failure> {
 /// The app of a server that has exactly one. If the server does not answer, the caller's own
 /// request reports that.
 pub(super) fn only(at: &AdminTarget) -> Option<AppId> {
-    let usage: Usage = Route::new("apps/usage").get(at).ok()?;
+    let usage: Usage = Url::of(&routes::USAGE).get(at).ok()?;
     match &usage.apps[..] {
         [app] if usage.next.is_none() => app.id.as_str().parse().ok(),
         _ => None,

@@ -6,6 +6,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use admin_core::console::bundle::{FOLDER, Manifest};
+use admin_core::routes;
 use anyhow::{Context, ensure};
 use bytes::Bytes;
 use clap::Args;
@@ -83,7 +84,11 @@ pub fn run(Options { output, at }: &Options) -> Result<(), Failure> {
 
 async fn download(at: &AdminTarget) -> anyhow::Result<(Bytes, Manifest)> {
     let (mut connection, token) = (at.connect().await?, environment::admin_token());
-    let response = connection.download("/admin/support-bundle", token.as_ref(), ARCHIVE_BYTES_MAX);
+    let response = connection.download(
+        routes::SUPPORT_BUNDLE.path(),
+        token.as_ref(),
+        ARCHIVE_BYTES_MAX,
+    );
     let (status, archive) = response.await?;
     ensure!(
         status.is_success(),

@@ -1,5 +1,6 @@
 //! `dunlin inspect channels`, `members` and `history`. Each joins the pages of the server into one.
 
+use admin_core::routes;
 use admin_core::text::words::counted;
 use admin_core::wire::api::channels::{ChannelList, History, LIMIT_MAX, MemberList};
 use clap::Args;
@@ -7,8 +8,9 @@ use dunlin_config::exit::Failure;
 use dunlin_config::values;
 
 use super::text::{time, word};
-use super::{AdminTarget, AppChoice, ChannelChoice, Route, show};
+use super::{AdminTarget, AppChoice, ChannelChoice, show};
 use crate::cli::table::Table;
+use crate::cli::url::Url;
 use crate::terminal::note;
 
 /// Characters of data in a table.
@@ -56,18 +58,12 @@ struct Pages {
     at: AdminTarget,
 }
 
-/// The answer of `/admin/whoami`.
-#[derive(Debug, serde::Deserialize)]
-struct Holder {
-    scopes: Vec<String>,
-}
-
 impl Pages {
     /// Requests pages up to the limit. `cursor` is the parameter that continues a page, `state`
     /// returns the rows so far and its value, and `append` adds a page.
     fn read<T: serde::de::DeserializeOwned>(
         &self,
-        (route, cursor): (Route, &str),
+        (route, cursor): (Url<T>, &str),
         state: fn(&T) -> (usize, &Option<String>),
         append: fn(&mut T, T),
     ) -> Result<T, Failure> {
@@ -87,7 +83,7 @@ impl Pages {
 }
 
 pub(super) fn list(ListOptions { prefix, app, pages }: &ListOptions) -> Result<(), Failure> {
-    let route = Route::new("channels")
+    let route = Url::of(&routes::LIST_CHANNELS)
         .with("app", &app.id(&pages.at))
         .with_optional("prefix", prefix.as_ref());
     let mut found = pages.read::<ChannelList>(
@@ -108,7 +104,7 @@ pub(super) fn list(ListOptions { prefix, app, pages }: &ListOptions) -> Result<(
         table.row([&channel.name, &users, &word(&channel.subscribers)]);
     }
     note_unless_complete(found.complete);
-    let holder: Holder = Route::new("whoami").get(&pages.at)?;
+    let holder = Url::of(&routes::WHOAMI).get(&pages.at)?;
     if !holder.scopes.iter().any(|scope| scope == "content:read") {
         note("without the scope content:read, channels whose names contain users are left out");
     }
@@ -118,7 +114,7 @@ pub(super) fn list(ListOptions { prefix, app, pages }: &ListOptions) -> Result<(
 }
 
 pub(super) fn members(MemberOptions { channel, pages }: &MemberOptions) -> Result<(), Failure> {
-    let route = route_of(channel, "channel/members", &pages.at)?;
+    let route = route_of(channel, &routes::MEMBERS, &pages.at)?;
     let found = pages.read::<MemberList>(
         (route, "after"),
         |all| (all.members.len(), &all.next),
@@ -139,7 +135,7 @@ pub(super) fn members(MemberOptions { channel, pages }: &MemberOptions) -> Resul
 }
 
 pub(super) fn history(options: &HistoryOptions) -> Result<(), Failure> {
-    let route = route_of(&options.channel, "channel/history", &options.pages.at)?
+    let route = route_of(&options.channel, &routes::HISTORY, &options.pages.at)?
         .with_optional("search", options.search.as_ref())
         .with_optional("event", options.event.as_ref());
     let found = options.pages.read::<History>(
@@ -188,9 +184,13 @@ fn messages(found: &History) -> String {
     }
 }
 
-fn route_of(channel: &ChannelChoice, path: &str, at: &AdminTarget) -> Result<Route, Failure> {
+fn route_of<R>(
+    channel: &ChannelChoice,
+    route: &'static routes::Route<R>,
+    at: &AdminTarget,
+) -> Result<Url<R>, Failure> {
     let key = channel.key(at)?;
-    Ok(Route::new(path)
+    Ok(Url::of(route)
         .with("app", &key.app)
         .with("name", &key.channel))
 }

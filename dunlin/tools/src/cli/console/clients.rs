@@ -1,6 +1,7 @@
 //! `dunlin inspect user`, `connection`, `subscribers`, `lagging`, `largest` and `errors`.
 
 use admin_core::console::subscribers::Subscribers;
+use admin_core::routes;
 use admin_core::wire::api::console::{Clients, Errors};
 use clap::Args;
 use dunlin_config::exit::Failure;
@@ -9,9 +10,10 @@ use proto::channel::ChannelKey;
 use proto::id::{AppId, ConnectionId};
 
 use super::text::{self, note_unanswered, time, word};
-use super::{AdminTarget, Route, show};
+use super::{AdminTarget, show};
 use crate::cli::inspect::yes_or_no;
 use crate::cli::table::Table;
+use crate::cli::url::Url;
 use crate::terminal::{note, one_line};
 
 #[derive(Debug, Args)]
@@ -24,17 +26,19 @@ pub(crate) struct AppFilter {
 }
 
 pub(super) fn user(at: &AdminTarget, app: &AppId, id: &str) -> Result<(), Failure> {
-    let route = Route::new("inspect/user").with("app", app).with("id", id);
+    let route = Url::of(&routes::INSPECT_USER)
+        .with("app", app)
+        .with("id", id);
     let none = format!("no open connection of this user was found in app {app}\n");
     find(at, &route, &none)
 }
 
 pub(super) fn connection(at: &AdminTarget, id: ConnectionId) -> Result<(), Failure> {
-    let route = Route::new("inspect/connection").with("id", &id);
+    let route = Url::of(&routes::INSPECT_CONNECTION).with("id", &id);
     find(at, &route, "no open connection with this id was found\n")
 }
 
-fn find(at: &AdminTarget, route: &Route, none: &str) -> Result<(), Failure> {
+fn find(at: &AdminTarget, route: &Url<Clients>, none: &str) -> Result<(), Failure> {
     let found: Clients = route.get(at)?;
     show(at, &found, |found| {
         let heading = if found.connections.is_empty() {
@@ -53,7 +57,7 @@ fn find(at: &AdminTarget, route: &Route, none: &str) -> Result<(), Failure> {
 }
 
 fn subscribers_of(at: &AdminTarget, key: &ChannelKey) -> Result<Subscribers, Failure> {
-    let route = Route::new("inspect/subscribers").with("app", &key.app);
+    let route = Url::of(&routes::INSPECT_SUBSCRIBERS).with("app", &key.app);
     route.with("channel", &key.channel).get(at)
 }
 
@@ -119,7 +123,7 @@ pub(super) fn subscribers(at: &AdminTarget, key: &ChannelKey) -> Result<(), Fail
 }
 
 pub(super) fn largest(AppFilter { app, at }: &AppFilter) -> Result<(), Failure> {
-    let found: Clients = Route::new("inspect/largest")
+    let found: Clients = Url::of(&routes::INSPECT_LARGEST)
         .with_optional("app", app.as_ref())
         .get(at)?;
     let mut table = Table::new(&[
@@ -152,7 +156,7 @@ pub(super) fn largest(AppFilter { app, at }: &AppFilter) -> Result<(), Failure> 
 }
 
 pub(super) fn lagging(AppFilter { app, at }: &AppFilter) -> Result<(), Failure> {
-    let found: Clients = Route::new("inspect/lagging")
+    let found: Clients = Url::of(&routes::INSPECT_LAGGING)
         .with_optional("app", app.as_ref())
         .get(at)?;
     let mut table = Table::new(&[
@@ -184,7 +188,7 @@ pub(super) fn lagging(AppFilter { app, at }: &AppFilter) -> Result<(), Failure> 
 }
 
 pub(super) fn errors(AppFilter { app, at }: &AppFilter) -> Result<(), Failure> {
-    let found: Errors = Route::new("inspect/errors")
+    let found: Errors = Url::of(&routes::INSPECT_ERRORS)
         .with_optional("app", app.as_ref())
         .get(at)?;
     let mut table = Table::new(&[

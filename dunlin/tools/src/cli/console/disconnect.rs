@@ -1,5 +1,6 @@
 //! `dunlin disconnect`: closes the connections of a user.
 
+use admin_core::routes;
 use admin_core::wire::api::console::Disconnected;
 use clap::Args;
 use dunlin_config::exit::{Exit, Failure};
@@ -20,8 +21,10 @@ pub struct Options {
 
 pub fn run(Options { user, app, at }: &Options) -> Result<(), Failure> {
     let body = json!({ "app": app.id(at), "user": user });
-    let done: Disconnected =
-        at.parse_answer(&at.submit("/admin/users/disconnect", &body)?.to_string())?;
+    let done: Disconnected = at.parse_answer(
+        &at.submit(routes::DISCONNECT_USER.path(), &body)?
+            .to_string(),
+    )?;
     show(at, &done, |done| match done.connections {
         1 => "closed 1 connection\n".into(),
         count => format!("closed {count} connections\n"),

@@ -1,5 +1,6 @@
 //! `dunlin explain`: says what became of a message for one user, with the evidence.
 
+use admin_core::routes;
 use admin_core::wire::api::console::Explanation;
 use clap::{ArgGroup, Args};
 use dunlin_config::exit::Failure;
@@ -9,7 +10,8 @@ use proto::time::UnixTime;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use super::{AdminTarget, AppChoice, Route, show, text};
+use super::{AdminTarget, AppChoice, show, text};
+use crate::cli::url::Url;
 use crate::terminal::one_line;
 
 #[derive(Debug, Args)]
@@ -42,7 +44,7 @@ pub struct Options {
 
 pub fn run(options: &Options) -> Result<(), Failure> {
     let key = options.app.key(&options.channel, &options.server)?;
-    let found: Explanation = Route::new("explain")
+    let found: Explanation = Url::of(&routes::EXPLAIN)
         .with("app", &key.app)
         .with("channel", &key.channel)
         .with_optional("user", options.user.as_ref())

@@ -1,15 +1,15 @@
 //! `dunlin revoke`: revokes the tokens of a user, and blocks or unblocks it.
 
+use admin_core::routes;
 use admin_core::wire::api::console::Unanswered;
-use admin_core::wire::api::revoking::Restrictions;
 use clap::Args;
 use dunlin_config::exit::Failure;
 use dunlin_config::values;
 use proto::standing::SECS_MAX;
-use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::{AdminTarget, AppChoice, show, text};
+use admin_core::wire::api::revoking::Revoked;
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -27,14 +27,6 @@ pub struct Options {
     at: AdminTarget,
 }
 
-#[derive(Serialize, Deserialize)]
-struct Done {
-    #[serde(flatten)]
-    restrictions: Restrictions,
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    unanswered: Vec<Unanswered>,
-}
-
 fn length_of_block(text: &str) -> Result<u64, String> {
     let secs = values::seconds(text)?;
     let is_allowed = (1..=SECS_MAX).contains(&secs);
@@ -50,7 +42,8 @@ pub fn run(options: &Options) -> Result<(), Failure> {
         false => (None, options.block),
     };
     let body = json!({ "app": app.id(at), "user": user, "issued_before": issued_before, "block_s": block_s });
-    let done: Done = at.parse_answer(&at.submit("/admin/users/revoke", &body)?.to_string())?;
+    let done: Revoked =
+        at.parse_answer(&at.submit(routes::REVOKE_USER.path(), &body)?.to_string())?;
     for Unanswered { name, why } in &done.unanswered {
         eprintln!("dunlin: gateway {name} may still have members with this id: {why}");
     }

@@ -1,5 +1,6 @@
 //! `dunlin test-event`: publishes one event with a token of the admin address.
 
+use admin_core::routes;
 use clap::Args;
 use dunlin_config::exit::Failure;
 use serde_json::json;
@@ -34,7 +35,7 @@ pub fn run(options: &Options) -> Result<(), Failure> {
     let body = json!({ "app": key.app, "name": key.channel, "event": options.event, "data": options.data });
     let Some(receipt) = options
         .confirmation
-        .submit(at, "/admin/channel/publish", body)?
+        .submit(at, routes::PUBLISH.path(), body)?
     else {
         return Ok(());
     };

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use admin_core::routes;
 use admin_core::text::words::length;
 use admin_core::wire::api::console::Trace;
 use clap::{ArgGroup, Args};
@@ -10,8 +11,9 @@ use dunlin_config::values;
 use proto::id::ConnectionId;
 use serde_json::json;
 
-use super::{AdminTarget, AppChoice, Route, text};
+use super::{AdminTarget, AppChoice, text};
 use crate::cli::backend::print;
+use crate::cli::url::Url;
 use crate::cli::{now, runtime, wait};
 use crate::terminal::{self, note, one_line};
 
@@ -64,8 +66,8 @@ pub fn run(options: &Options) -> Result<(), Failure> {
 }
 
 impl Options {
-    fn route(&self) -> Result<Route, Failure> {
-        let route = Route::new("trace");
+    fn route(&self) -> Result<Url<Trace>, Failure> {
+        let route = Url::of(&routes::TRACE);
         Ok(match (&self.user, &self.connection, &self.channel) {
             (Some(user), ..) => route.with("app", &self.app.id(&self.at)).with("user", user),
             (_, Some(id), _) => route.with("connection", id),

@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use admin_core::routes;
 use admin_core::text::words::duration;
 use admin_core::wire::api::inspect::{BusiestChannels, BusyChannel, rfc3339};
 use admin_core::wire::api::inspect::{FanoutRow, ShardFanout};
@@ -12,6 +13,7 @@ use proto::time::UnixTime;
 
 use super::AdminTarget;
 use crate::cli::table::Table;
+use crate::cli::url::Url;
 use crate::terminal::one_line;
 
 #[derive(Debug, Args)]
@@ -37,11 +39,11 @@ pub(super) fn ask(options: &Options) -> Result<String, Failure> {
         at,
     } = options;
     let usual = if at.json { "load" } else { "deliveries" };
-    // None of the values needs escapes.
-    let mut question = format!("busiest?by={}", by.as_deref().unwrap_or(usual));
-    question.extend(node.iter().map(|node| format!("&node={node}")));
-    question.extend(shard.iter().map(|shard| format!("&shard={shard}")));
-    at.ask(&question, |mut answer: BusiestChannels| {
+    let url = Url::of(&routes::INSPECT_BUSIEST)
+        .with("by", by.as_deref().unwrap_or(usual))
+        .with_optional("node", node.as_ref())
+        .with_optional("shard", shard.as_ref());
+    at.ask(&url, |mut answer| {
         // Version 0.2.0 ignores the shard.
         answer
             .channels

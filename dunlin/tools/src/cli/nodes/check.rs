@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use admin_core::actions::capacity::{self, PlannedGateways};
 use admin_core::actions::rollout::{PlannedPods, Pod, Pods};
+use admin_core::routes;
 use admin_core::wire::api::inspect::{Gateway, Gateways, Node, Nodes};
 use anyhow::{Context, ensure};
 use clap::Args;
@@ -20,8 +21,10 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use crate::cli::inspect::print;
+use crate::cli::url::Url;
 use crate::client::{Connection, Server, problem};
 use crate::terminal::one_line;
+use admin_core::wire::api::process::Status;
 
 /// Pods that are asked even if fewer are planned, to find the cluster while its first pods are down.
 const ASKED_MIN: u32 = 7;
@@ -74,16 +77,6 @@ fn range(text: &str) -> Result<RangeInclusive<u32>, String> {
         (Ok(fewest), Ok(most)) if fewest <= most => Ok(fewest..=most),
         _ => Err("expected a number, or a range such as 3-20".into()),
     }
-}
-
-/// What `/admin/status` of a node contains.
-#[derive(Deserialize)]
-struct Status {
-    name: String,
-    #[serde(default)]
-    revision: String,
-    #[serde(default)]
-    cluster_name: String,
 }
 
 /// The part of `/admin/overview` with the limits of the gateways.
@@ -233,7 +226,7 @@ impl Check {
 async fn present_limit(node: &Server, deployment: &str) -> anyhow::Result<Option<u32>> {
     let (mut connection, token) = (node.connect().await?, environment::admin_token());
     let (code, text) = connection
-        .get_with_token("/admin/overview", token.as_ref())
+        .get_with_token(routes::OVERVIEW.path(), token.as_ref())
         .await?;
     ensure!(code.is_success(), "{}", problem(code, &text));
     let Limits { gateways } = serde_json::from_str(&text)?;
@@ -257,14 +250,20 @@ impl Answers {
         let token = environment::admin_token();
         let token = token.as_ref();
         Ok(Self {
-            serving: connection.get_with_token("/readyz", None).await?,
-            readiness: connection.get_with_token("/readyz?protected", None).await?,
-            status: connection.get_with_token("/admin/status", token).await?,
+            serving: connection
+                .get_with_token(routes::READY.path(), None)
+                .await?,
+            readiness: connection
+                .get_with_token(Url::of(&routes::READY).with("protected", "").as_str(), None)
+                .await?,
+            status: connection
+                .get_with_token(routes::STATUS.path(), token)
+                .await?,
             members: connection
-                .get_with_token("/admin/inspect/nodes", token)
+                .get_with_token(routes::INSPECT_NODES.path(), token)
                 .await?,
             gateways: connection
-                .get_with_token("/admin/inspect/gateways", token)
+                .get_with_token(routes::INSPECT_GATEWAYS.path(), token)
                 .await?,
         })
     }
@@ -294,8 +293,8 @@ impl Answers {
         let (code, text) = &self.readiness;
         let why = || one_line(text.trim().trim_start_matches("not ready: "));
         let pod = Pod {
-            revision: status.revision,
-            cluster: status.cluster_name,
+            revision: status.revision.unwrap_or_default(),
+            cluster: status.cluster_name.unwrap_or_default(),
             serves,
             unready: (!code.is_success()).then(why),
         };

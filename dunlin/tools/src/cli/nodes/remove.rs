@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use admin_core::actions::rollout::PlannedPods;
+use admin_core::routes;
 use admin_core::wire::api::inspect::Nodes;
 use clap::Args;
 use dunlin_config::exit::{Exit, Failure};
@@ -13,6 +14,7 @@ use proto::node_state::Liveness;
 use serde_json::json;
 
 use crate::cli::inspect::{AdminTarget, print};
+use crate::cli::url::Url;
 use crate::client::problem;
 use crate::terminal;
 
@@ -99,7 +101,9 @@ impl Remove {
             revision: None,
             cluster: None,
         };
-        let members: Nodes = self.at.parse_answer(&self.at.fetch("nodes")?)?;
+        let members: Nodes = self
+            .at
+            .parse_answer(&self.at.read(routes::INSPECT_NODES.path())?)?;
         let dropped = members
             .nodes
             .iter()
@@ -154,7 +158,10 @@ impl Remove {
         if running.iter().any(|running| running == name.as_str()) {
             return Attempt::Refused(format!("node {name} still runs; stop it"));
         }
-        match self.at.post(&format!("/admin/nodes/{name}/remove")) {
+        match self
+            .at
+            .post(Url::of(&routes::REMOVE_NODE).with("name", name).as_str())
+        {
             Ok((status, text)) => {
                 let why = self.at.refused(status, &text);
                 Attempt::of(status, text, why)
@@ -165,7 +172,7 @@ impl Remove {
 
     /// The nodes that have not stopped, as far as the others know.
     fn running(&self) -> Result<Vec<String>, String> {
-        let nodes = self.at.fetch("nodes");
+        let nodes = self.at.read(routes::INSPECT_NODES.path());
         let nodes = nodes.and_then(|text| self.at.parse_answer::<Nodes>(&text));
         let nodes = nodes.map_err(|failure| format!("{:#}", failure.error))?;
         let running = nodes

@@ -7,12 +7,11 @@
 
 use proto::id::GatewayId;
 use proto::time::Timestamp;
-use serde::Serialize;
 
 use super::{FORGET, Gateways, SETTLE, SILENT};
 
-/// The response of `/admin/connections`.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+/// The load of the whole cluster.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Connections {
     /// WebSockets and event streams.
     pub connections: u64,

@@ -6,6 +6,7 @@ use proto::channel::ChannelKey;
 use proto::console::hidden_name;
 use proto::id::NodeId;
 use proto::shard::ShardId;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::rounded;
@@ -20,7 +21,7 @@ use crate::wire::vitals::ShardVitals;
 /// Most shards in the list of those with most deliveries.
 const SHARDS_MAX: usize = 20;
 
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ChannelRow {
     /// Slow channels come first, then the others by deliveries plus load.
     pub rank: usize,
@@ -45,7 +46,7 @@ pub struct ChannelRow {
     pub is_lower_bound: bool,
 }
 
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ShardRow {
     pub shard: u16,
     pub node: NodeId,

@@ -9,17 +9,20 @@ use proto::message::HistoryPage;
 use proto::position::{GapReason, Position};
 use proto::shard::ShardId;
 use proto::surrogates;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::wire::api::plan::Plan;
 
+/// Rows of a page without the parameter `limit`.
+pub const LIMIT_DEFAULT: usize = 100;
 /// Most rows of a page.
 pub const LIMIT_MAX: usize = 1_000;
 /// A page of a history ends after this many bytes of content.
 const PAGE_BYTES: usize = 1_024 * 1_024;
 
 /// `GET /admin/channels`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ChannelList {
     pub channels: Vec<ListedChannel>,
     /// The value of `after` for the next page.
@@ -28,7 +31,7 @@ pub struct ChannelList {
     pub complete: bool,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ListedChannel {
     pub name: ChannelName,
     pub users: u32,
@@ -60,7 +63,7 @@ impl FromStr for ListCursor {
 }
 
 /// `GET /admin/channel/members`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MemberList {
     pub members: Vec<ListedMember>,
     /// The members of all pages.
@@ -71,7 +74,7 @@ pub struct MemberList {
     pub complete: bool,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ListedMember {
     pub user: String,
     /// `null` in a channel whose members are users.
@@ -92,7 +95,7 @@ impl MemberList {
 }
 
 /// `GET /admin/channel/history`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct History {
     /// The newest first.
     pub messages: Vec<Message>,
@@ -107,7 +110,7 @@ pub struct History {
 }
 
 /// `data`, `user` and `tags` are `null` without the scope `content:read`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Message {
     pub position: String,
     pub offset: u64,
@@ -184,6 +187,13 @@ impl HistorySearch {
         (self.before, found.next) = (page.next, page.next.map(|at| at.to_string()));
         page.next.is_some()
     }
+}
+
+/// Where a test event is in its channel.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Receipt {
+    pub offset: u64,
+    pub position: String,
 }
 
 /// A message that an operator publishes.

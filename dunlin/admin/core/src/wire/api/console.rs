@@ -2,12 +2,16 @@
 
 pub use proto::console::record::Group;
 pub use proto::console::{Connection, Event, Kind, Operation, State, Subscription};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::wire::api::revoking::Restrictions;
 
+/// How far from the given time an explained message may be, by default.
+pub const WITHIN_S: u32 = 60;
+
 /// A process whose part of an answer is missing.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Unanswered {
     pub name: String,
     pub why: String,
@@ -15,7 +19,7 @@ pub struct Unanswered {
 
 /// `/admin/inspect/user`, `/admin/inspect/connection`, `/admin/inspect/lagging` and
 /// `/admin/inspect/largest`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Clients {
     /// Those with the longest queues first.
     pub connections: Vec<Connection>,
@@ -30,7 +34,7 @@ pub struct Clients {
 }
 
 /// `/admin/inspect/errors`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Errors {
     /// The latest first.
     pub groups: Vec<Group>,
@@ -40,7 +44,7 @@ pub struct Errors {
 }
 
 /// `/admin/trace`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Trace {
     /// The oldest first.
     pub events: Vec<Event>,
@@ -56,7 +60,7 @@ pub struct Trace {
 }
 
 /// `/admin/explain`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Explanation {
     pub verdict: Verdict,
     pub sentence: String,
@@ -84,7 +88,7 @@ pub struct Explanation {
 }
 
 /// What has become of a message for one user or connection.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
     NeverPublished,
@@ -98,7 +102,7 @@ pub enum Verdict {
 }
 
 /// The message that an explanation is about.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Publication {
     pub position: String,
     /// Milliseconds since 1970.
@@ -107,7 +111,7 @@ pub struct Publication {
 }
 
 /// `/admin/users/disconnect`.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Disconnected {
     /// The connections that were closed at the gateways that have answered.

@@ -6,10 +6,11 @@ use std::collections::BTreeMap;
 use proto::id::GatewayId;
 use proto::inspection::{Excerpt, MembersInfo, OwnerEvent};
 use proto::time::UnixTime;
+use schemars::JsonSchema;
 use serde::Serialize;
 
 /// One of the latest publications.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct RecentPublication {
     pub offset: u64,
     /// Milliseconds since 1970. `null` for a change of members in format 1.
@@ -24,7 +25,7 @@ pub struct RecentPublication {
 }
 
 /// Who is in a presence channel.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct Members {
     /// 0 if the namespace only counts connections.
     pub users: u32,

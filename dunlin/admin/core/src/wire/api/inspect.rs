@@ -4,15 +4,16 @@ mod from_answers;
 
 pub use from_answers::rfc3339;
 use proto::node_state::{Liveness, NodeRole};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// `GET /admin/inspect/nodes`.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Nodes {
     pub nodes: Vec<Node>,
 }
 
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Node {
     pub name: String,
     /// `null` until the node has registered.
@@ -20,19 +21,21 @@ pub struct Node {
     pub address: String,
     pub zone: String,
     pub witness: bool,
+    #[schemars(with = "String")]
     pub role: NodeRole,
+    #[schemars(with = "String")]
     pub gossip: Liveness,
     pub shards: u32,
     pub version: String,
 }
 
 /// `GET /admin/inspect/gateways`.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Gateways {
     pub gateways: Vec<Gateway>,
 }
 
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Gateway {
     pub name: String,
     pub incarnation: u64,
@@ -43,7 +46,7 @@ pub struct Gateway {
 
 /// `GET /admin/inspect/shards`. Does not contain the hash seed, because an attacker could
 /// use it to choose channels that all belong to one shard.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Shards {
     /// UUID of the cluster, in hex.
     pub cluster: String,
@@ -51,7 +54,7 @@ pub struct Shards {
     pub shards: Vec<Shard>,
 }
 
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Shard {
     pub shard: u16,
     /// `null` if the shard has no owner.
@@ -65,7 +68,7 @@ pub struct Shard {
 }
 
 /// `GET /admin/inspect/shard?number=N`.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ShardDetails {
     pub shard: u16,
     pub owner: ProcessRef,
@@ -91,7 +94,7 @@ pub struct ShardDetails {
     pub busiest: Vec<BusyChannel>,
 }
 
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct StandbyDetails {
     pub node: ProcessRef,
     /// `filling`, `counting`, `in_sync`, `retiring` or `leaving`.
@@ -103,12 +106,12 @@ pub struct StandbyDetails {
 }
 
 /// `GET /admin/inspect/events`, newest first.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Events {
     pub events: Vec<Event>,
 }
 
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Event {
     /// When the queried node noticed the event: RFC 3339, in UTC.
     pub at: String,
@@ -121,7 +124,7 @@ pub struct Event {
 
 /// `GET /admin/inspect/busiest`: the channels with the highest load in the last 10 s.
 /// `?node=NAME` and `?shard=N` list only some. `?by=deliveries` adds those of the gateways.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct BusiestChannels {
     /// At most 50, the heaviest first.
     pub channels: Vec<BusyChannel>,
@@ -135,7 +138,7 @@ pub struct BusiestChannels {
     pub notes: Vec<String>,
 }
 
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct BusyChannel {
     pub app: String,
     pub channel: String,
@@ -170,7 +173,7 @@ pub struct BusyChannel {
     pub is_lower_bound: bool,
 }
 
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct BusyNode {
     pub name: String,
     /// Length of the period that the figures cover; 0 until the first one has ended.
@@ -180,14 +183,14 @@ pub struct BusyNode {
 }
 
 /// One run of a process: its name and its incarnation.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct ProcessRef {
     pub id: String,
     pub incarnation: u64,
 }
 
 /// `GET /admin/inspect/channel`.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Channel {
     pub app: String,
     pub channel: String,
@@ -202,7 +205,7 @@ pub struct Channel {
 }
 
 /// How many members a channel has.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MemberCounts {
     /// The users in the list.
     pub listed: u32,
@@ -211,7 +214,7 @@ pub struct MemberCounts {
 }
 
 /// The state of a channel at its owner.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ChannelState {
     /// In hex.
     pub epoch: String,
@@ -223,14 +226,14 @@ pub struct ChannelState {
     pub followers: Vec<Follower>,
 }
 
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Follower {
     pub gateway: ProcessRef,
     pub subscribers: u32,
 }
 
 /// The name of a channel, as far as it may be shown.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ChannelName {
     pub app: String,
     pub channel: String,
@@ -239,7 +242,7 @@ pub struct ChannelName {
 }
 
 /// The largest publication of a channel.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FanoutRow {
     #[serde(flatten)]
     pub name: ChannelName,
@@ -253,7 +256,7 @@ pub struct FanoutRow {
 }
 
 /// One shard in about the last minute.
-#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ShardFanout {
     pub publications_per_s: f64,
     pub deliveries_per_s: f64,

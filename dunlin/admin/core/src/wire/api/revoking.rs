@@ -3,9 +3,11 @@
 use proto::channel::ChannelKey;
 use proto::standing::{RevokeRequest, Standing};
 use proto::time::UnixTime;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::text::words::length;
+use crate::wire::api::console::Unanswered;
 use crate::wire::api::plan::Plan;
 
 /// The body of `/admin/users/revoke`.
@@ -17,7 +19,9 @@ pub struct UserChange {
 }
 
 /// What is in force for a user of a revocable app. Times are seconds since 1970.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(default)]
 pub struct Restrictions {
     /// Tokens that were issued earlier are revoked. `None`: no such token could still be valid.
@@ -26,6 +30,16 @@ pub struct Restrictions {
     /// Whether the user is blocked, but a client that has its id only as a member is admitted.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub members_can_return: bool,
+}
+
+/// The restrictions of a user after a change.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Revoked {
+    #[serde(flatten)]
+    pub restrictions: Restrictions,
+    /// After a block with `members_can_return`: the gateways that may still have members with this id.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unanswered: Vec<Unanswered>,
 }
 
 /// What operators learn if [`Restrictions::members_can_return`].

@@ -1,14 +1,17 @@
 //! The responses of `/admin/shards`.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// `GET /admin/shards`.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Placements")]
 pub struct Shards {
     pub shards: Vec<Shard>,
 }
 
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Placement")]
 pub struct Shard {
     pub shard: u16,
     /// `null` if the shard has no owner.
@@ -22,13 +25,13 @@ pub struct Shard {
 }
 
 /// The response to a change.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Moves {
     /// The shards that move to another owner, or are there already. Empty after `unpin`.
     pub moves: Vec<Move>,
 }
 
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Move {
     pub shard: u16,
     pub to: String,

@@ -7,6 +7,7 @@ use proto::app::{App, Apps};
 use proto::id::AppId;
 use proto::outcome::{Operation, Verdict};
 use proto::rules::RuleBook;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -29,7 +30,7 @@ impl AppRange {
     }
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Usage {
     /// In order of their ids.
     pub apps: Vec<AppUsage>,
@@ -38,7 +39,7 @@ pub struct Usage {
     pub unanswered: Vec<MissingPeer>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AppUsage {
     pub id: AppId,
     #[serde(flatten)]
@@ -59,7 +60,7 @@ pub struct AppUsage {
 }
 
 /// How clients reach an app.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AppAccess {
     /// The port on which a gateway listens for clients.
     pub port: u16,
@@ -114,7 +115,7 @@ impl AppAccess {
     }
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AppSummary {
     pub key: String,
     pub source: String,
@@ -125,7 +126,7 @@ pub struct AppSummary {
     pub limits: Map<String, Value>,
 }
 
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AcceptedRequests {
     pub connects: u64,
     pub subscribes: u64,
