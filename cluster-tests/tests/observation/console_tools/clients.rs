@@ -97,8 +97,11 @@ async fn commands_find_a_user_and_explain_its_messages() -> Result<()> {
         .await?;
     for _ in 0..20 {
         publish(&server, "news", "e", &"x".repeat(100_000)).await?;
-        if !rows(&console.json("inspect lagging").await?["connections"]).is_empty() {
-            return console.prints("inspect lagging", &[&id]).await;
+        // The kernel can still grow its buffers, which ends the lag between two commands.
+        if !rows(&console.json("inspect lagging").await?["connections"]).is_empty()
+            && console.text("inspect lagging").await?.contains(&id)
+        {
+            return Ok(());
         }
     }
     bail!("a client that does not read was never listed")
