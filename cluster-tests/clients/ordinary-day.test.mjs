@@ -160,6 +160,7 @@ function noise(it) {
     () => socket(`${path}/connection/websocket`, "GET / HTTP/1.1"),
     () => http(`${path}/connection/websocket`),
     () => http(`${path}/sse`),
+    () => http(`${path}/sse?channel=private-news`),
     () => http(`${path}/sse?channel=private-news&token=${it.token("script", Math.floor(Math.random() * 600), "another secret")}`),
     () => socket(path),
     () => http(`${path}/sse?channel=private-news&token=${expired}`),

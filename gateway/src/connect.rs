@@ -24,7 +24,7 @@ use axum::response::{IntoResponse, Response};
 use hyper::upgrade::OnUpgrade;
 use proto::app::App;
 use proto::error::ErrorCode;
-use proto::outcome::{CallerId, Operation, Outcome, Refused};
+use proto::outcome::{CallerId, KnownBy, Operation, Outcome, Refused};
 use proto_bus::conditions::{self, of_clients::CLIENTS_STUCK};
 
 use crate::admission::{ConnectionPermit, Denial};
@@ -271,11 +271,19 @@ impl Attempt {
 
     fn count_outcome(&self, app: Option<&App>, outcome: Outcome) {
         let outcomes = &self.context.metrics.outcomes;
-        let user = self.applicant.user.get().map(|user| Refused {
-            id: CallerId::of(user),
-            is_stale: outcome == ErrorCode::ExpiredToken.into(),
-        });
+        let is_expired = outcome == ErrorCode::ExpiredToken.into();
+        let user = self.applicant.user.get().map(|user| &**user);
+        let user = Refused::of(user.filter(|_| is_expired), user.map(CallerId::of));
+        // An uptime check asks for a stream, and has no token.
+        let address = || {
+            self.applicant.channel.get()?;
+            Some(Refused {
+                id: CallerId::of(&self.context.address(&self.request)?.to_string()),
+                known_by: KnownBy::Address,
+            })
+        };
         let caller = user.or_else(|| crate::request::caller(Some(&self.request), None));
+        let caller = caller.or_else(address);
         outcomes.count_of(caller, app.map(|app| &app.id), Operation::Connect, outcome);
     }
 }

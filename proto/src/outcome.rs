@@ -119,8 +119,19 @@ impl CallerId {
 pub struct Refused {
     /// Who it is.
     pub id: CallerId,
-    /// Whether its token is right, and has only expired.
-    pub is_stale: bool,
+    /// How it is told from others.
+    pub known_by: KnownBy,
+}
+
+/// What a refused request has shown of its sender.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum KnownBy {
+    /// A token, or a user.
+    Token,
+    /// A token that is right, and has only expired.
+    ExpiredToken,
+    /// Only an address, which many clients can share.
+    Address,
 }
 
 impl Refused {
@@ -128,7 +139,7 @@ impl Refused {
     pub fn of(expired: Option<&str>, other: Option<CallerId>) -> Option<Self> {
         Some(Self {
             id: expired.map(CallerId::of).or(other)?,
-            is_stale: expired.is_some(),
+            known_by: expired.map_or(KnownBy::Token, |_| KnownBy::ExpiredToken),
         })
     }
 }

@@ -3,12 +3,14 @@
 //!
 //! The exception is the outage of an app without other clients, because its first user is then all that
 //! shows a wrong setting. An expired token shows none.
+//!
+//! An address stands for one caller only at a low rate, because a proxy can hide all clients of an app.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use proto::id::AppId;
-use proto::outcome::{CallerId, Key, Operation, Outcome, Tally, Verdict};
+use proto::outcome::{Key, KnownBy, Operation, Outcome, Refused, Tally, Verdict};
 use proto::time::Timestamp;
 
 use crate::wire::vitals::CallerRefusals;
@@ -26,7 +28,7 @@ pub(super) type Counts = BTreeMap<Key, u64>;
 /// The requests of a tally that count.
 pub(super) struct Counted {
     pub(super) for_risk: Counts,
-    /// For an outage of all gateways together.
+    /// For an outage within ten seconds, of one gateway or of all together.
     pub(super) for_cluster: Counts,
     pub(super) for_outage: Counts,
 }
@@ -34,7 +36,7 @@ pub(super) struct Counted {
 #[derive(Debug, Default)]
 pub(super) struct Callers {
     /// The times of the refusals that have counted, and that of the last one.
-    known: BTreeMap<(AppId, CallerId), (Vec<Timestamp>, Timestamp)>,
+    known: BTreeMap<(AppId, Refused), (Vec<Timestamp>, Timestamp)>,
     /// The connections that were accepted lately.
     accepted: VecDeque<(Timestamp, Option<AppId>, u64)>,
 }
@@ -71,9 +73,13 @@ impl Callers {
         let (mut for_risk, mut for_outage) = (all.clone(), all.clone());
         for ((key, caller), number) in by_caller {
             let Some(app) = &key.0 else { continue };
+            let is_address = caller.known_by == KnownBy::Address;
+            if is_address && !serves_others(Some(app)) {
+                continue;
+            }
             let (counted, last) = self
                 .known
-                .entry((app.clone(), caller.id))
+                .entry((app.clone(), caller))
                 .or_insert((Vec::new(), now));
             let first = number.min(counted.is_empty().into());
             for_risk
@@ -82,12 +88,14 @@ impl Callers {
             let new = number.min(COUNTED_MAX - counted.len() as u64);
             counted.extend((0..new).map(|_| now));
             *last = now;
-            if caller.is_stale || serves_others(Some(app)) {
+            if caller.known_by == KnownBy::ExpiredToken || serves_others(Some(app)) {
                 for_outage
                     .entry(key.clone())
                     .and_modify(|total| *total -= number - new);
             }
-            all.entry(key).and_modify(|total| *total -= number - new);
+            if !is_address {
+                all.entry(key).and_modify(|total| *total -= number - new);
+            }
         }
         for counts in [&mut for_risk, &mut all, &mut for_outage] {
             counts.retain(|_, number| *number > 0);
@@ -105,9 +113,9 @@ impl Callers {
             .iter()
             .filter_map(|((app, caller), (counted, _))| {
                 let count = counted.iter().filter(|at| now.since(**at) < time).count() as u64;
-                (count > 0).then(|| CallerRefusals {
+                (count > 0 && caller.known_by != KnownBy::Address).then(|| CallerRefusals {
                     app: app.clone(),
-                    caller: *caller,
+                    caller: caller.id,
                     count,
                 })
             });
@@ -132,11 +140,37 @@ pub(super) fn repeats_in<'a>(
 #[cfg(test)]
 mod tests {
     use proto::error::ErrorCode;
-    use proto::outcome::Refused;
+    use proto::outcome::CallerId;
 
     use super::*;
     use crate::stats::outcomes::{Outcomes, all_refused_in};
     use crate::wire::vitals::GatewayVitals;
+
+    #[test]
+    fn one_address_makes_an_outage_only_at_the_rate_of_many_clients() {
+        let key = (
+            "shop".parse().ok(),
+            Operation::Connect,
+            ErrorCode::BadToken.into(),
+        );
+        let caller = Refused {
+            id: CallerId::of("10.0.0.1"),
+            known_by: KnownBy::Address,
+        };
+        for (per_s, clients, is_outage) in [(1, 20, false), (2, 20, true), (1, 0, true)] {
+            let mut outcomes = Outcomes::default();
+            for second in 1..=60 {
+                let mut tally = Tally::default();
+                (0..per_s).for_each(|_| tally.count(key.clone(), Some(caller)));
+                outcomes.add(Timestamp(0) + Duration::from_secs(second), tally, |_| {
+                    clients
+                });
+            }
+            let causes = outcomes.all_refused(Timestamp(0) + Duration::from_secs(60));
+            assert_eq!(!causes.is_empty(), is_outage, "{per_s} {clients}");
+            assert_eq!(outcomes.causes(Verdict::Refused).is_empty(), clients > 0);
+        }
+    }
 
     proptest::proptest! {
         #[test]
@@ -145,7 +179,8 @@ mod tests {
             let (now, mut tally) = (Timestamp(0), Tally::default());
             for attempt in 0..40 {
                 let id = CallerId::of(&(attempt % callers).to_string());
-                tally.count(key.clone(), Some(Refused { id, is_stale }));
+                let known_by = if is_stale { KnownBy::ExpiredToken } else { KnownBy::Token };
+                tally.count(key.clone(), Some(Refused { id, known_by }));
             }
             let mut outcomes = Outcomes::default();
             outcomes.add(now, tally, |_| clients);

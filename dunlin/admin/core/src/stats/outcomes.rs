@@ -66,6 +66,22 @@ impl Sum {
         }
     }
 
+    fn all_refused(&self, now: Timestamp) -> BTreeMap<String, String> {
+        let (mut runs, parts) = (Runs::default(), self.parts.iter().rev());
+        for (_, tally) in parts.take_while(|(at, _)| now.since(*at) < REFUSALS_WITHIN) {
+            runs.add(tally.iter().map(|((app, operation, outcome), number)| {
+                (
+                    app.as_ref(),
+                    *operation,
+                    outcome.verdict,
+                    outcome.reason,
+                    *number,
+                )
+            }));
+        }
+        runs.causes(&BTreeMap::new())
+    }
+
     /// All requests of one app and operation. Those without an app are compared with all requests, and so
     /// are the rare other requests of an app with all of its own.
     fn all(&self, app: Option<&AppId>, operation: Operation) -> u64 {
@@ -153,25 +169,9 @@ impl Outcomes {
 
     /// The apps at which nothing of one kind has succeeded since many requests were refused.
     pub fn all_refused(&self, now: Timestamp) -> BTreeMap<String, String> {
-        let mut runs = Runs::default();
-        let recent = self
-            .for_outage
-            .parts
-            .iter()
-            .rev()
-            .take_while(|(at, _)| now.since(*at) < REFUSALS_WITHIN);
-        for (_, tally) in recent {
-            runs.add(tally.iter().map(|((app, operation, outcome), number)| {
-                (
-                    app.as_ref(),
-                    *operation,
-                    outcome.verdict,
-                    outcome.reason,
-                    *number,
-                )
-            }));
-        }
-        runs.causes(&BTreeMap::new())
+        let mut causes = self.period.all_refused(now);
+        causes.extend(self.for_outage.all_refused(now));
+        causes
     }
 
     /// The requests of the last ten seconds: the worst verdicts first, then the most frequent.

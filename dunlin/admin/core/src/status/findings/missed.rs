@@ -53,15 +53,16 @@ pub(super) fn missed(seen: &ClusterView<'_>, members: &Members, problems: &[Prob
     all.extend(locked_out(seen, &ended));
     all.extend(interrupted_clients(seen, &ended, true));
     all.extend(losses_of_ended);
+    all.extend(is_unknown.then(|| Answer::without_vitals(seen, &unheard)));
+    all.extend(interrupted_clients(seen, &ended, false));
+    // A phone without a network does this by itself, so nothing has to be done.
     all.extend(of_gateways(seen, |troubles| troubles.plain_slow).map(|(names, clients)| {
         let why = format!(
             "{} read too slowly and missed messages. They cannot resume, and {names} disconnected them in the last hour.",
             counted(clients, "client"),
         );
-        Answer::new(State::Wait, DID, why)
+        Answer::new(State::Good, DID, why)
     }));
-    all.extend(is_unknown.then(|| Answer::without_vitals(seen, &unheard)));
-    all.extend(interrupted_clients(seen, &ended, false));
     all.extend(
         of_gateways(seen, |troubles| troubles.plain_interrupted).map(|(names, clients)| {
             let clients = counted(clients, "client");
@@ -103,7 +104,7 @@ fn late_resumes(seen: &ClusterView<'_>) -> Option<Answer> {
         Some((names, clients)) => {
             let clients = counted(clients, "client");
             let why = format!("{clients} of {names} read too slowly, and {why}");
-            Answer::new(State::Wait, DID, why)
+            Answer::new(State::Good, DID, why)
         }
         None => Answer::new(State::Good, BY_CHOICE, why),
     })

@@ -147,7 +147,7 @@ fn certain_and_possible_losses_are_told_apart() {
         &format!("Yes: Redis stalled. At n1: it is broken. {slow}"),
     );
     world.node("n1").conditions.clear();
-    world.expect(Missed, Wait, &format!("Yes: {slow}"));
+    world.expect(Missed, Good, &format!("Yes: {slow}"));
 }
 
 #[test]
