@@ -17,7 +17,7 @@ const FILE: &str = concat!(
 
 const INTRODUCTION: &str = "Each operation names the scope that its token needs. `cluster:admin` includes `cluster:read`; no other scope includes another. `dunlin token admin` creates a token. A process without a token file needs none, but refuses unknown host names, and changes with an `Origin` header. It grants `content:read` only to the token in the file `content-token` of its data directory; `dunlin dev` grants it to all.
 
-With `{\"plan\": true}` in its body, a request changes nothing and returns a plan. With the `expect` of that plan, it runs if the plan still holds, and gets 409 otherwise. Without either, it runs at once.
+With `{\"plan\": true}`, a request that takes a body changes nothing and returns a plan. With the `expect` of that plan, it runs if the plan still holds, and gets 409 otherwise. Without either, it runs at once.
 
 Every GET route also serves HEAD. Later versions may add members to responses.";
 

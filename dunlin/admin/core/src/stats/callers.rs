@@ -16,6 +16,8 @@ use proto::time::Timestamp;
 use crate::wire::vitals::CallerRefusals;
 
 const COUNTED_MAX: u64 = 3;
+/// More refusals of one address within a second come from several clients.
+const OF_ADDRESS_MAX: u64 = 2;
 /// A caller that is not refused for this long counts again.
 const REMEMBERED: Duration = Duration::from_secs(60);
 /// A younger connection may be one more attempt of the same caller.
@@ -74,7 +76,7 @@ impl Callers {
         for ((key, caller), number) in by_caller {
             let Some(app) = &key.0 else { continue };
             let is_address = caller.known_by == KnownBy::Address;
-            if is_address && !serves_others(Some(app)) {
+            if is_address && (number > OF_ADDRESS_MAX || !serves_others(Some(app))) {
                 continue;
             }
             let (counted, last) = self
@@ -157,7 +159,9 @@ mod tests {
             id: CallerId::of("10.0.0.1"),
             known_by: KnownBy::Address,
         };
-        for (per_s, clients, is_outage) in [(1, 20, false), (2, 20, true), (1, 0, true)] {
+        for (per_s, clients, is_outage) in
+            [(1, 20, false), (2, 20, true), (3, 20, true), (1, 0, true)]
+        {
             let mut outcomes = Outcomes::default();
             for second in 1..=60 {
                 let mut tally = Tally::default();
@@ -168,7 +172,10 @@ mod tests {
             }
             let causes = outcomes.all_refused(Timestamp(0) + Duration::from_secs(60));
             assert_eq!(!causes.is_empty(), is_outage, "{per_s} {clients}");
-            assert_eq!(outcomes.causes(Verdict::Refused).is_empty(), clients > 0);
+            assert_eq!(
+                outcomes.causes(Verdict::Refused).is_empty(),
+                clients > 0 && per_s < 3
+            );
         }
     }
 
