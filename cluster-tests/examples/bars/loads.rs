@@ -13,6 +13,7 @@ use cluster_tests::{crowd, eventually, lasts, pace};
 use futures_util::future::try_join_all;
 use serde_json::{Value, json};
 
+use crate::counts::Count;
 use crate::room::Event;
 use crate::servers::Servers;
 use crate::split;
@@ -33,6 +34,11 @@ pub(crate) enum Load {
     /// The arguments of `dunlin bench publish`, which takes the place of a gateway.
     OverBus(String),
     Room(Event),
+    /// The arguments of `dunlin bench`, which runs in both directions.
+    Paired(String),
+    /// The seconds at each rate.
+    HighestRate(usize),
+    Count(Count),
 }
 
 impl fmt::Display for Load {
@@ -47,6 +53,9 @@ impl fmt::Display for Load {
             }
             Self::OverBus(arguments) => format!("dunlin bench {arguments} --bus"),
             Self::Room(event) => format!("{} viewers; {:?}", event.viewers, event.faults),
+            Self::Paired(arguments) => format!("twice dunlin bench {arguments}"),
+            Self::HighestRate(_) => "single publications, with a p99 below 50 ms".into(),
+            Self::Count(count) => format!("{count:?}"),
         })
     }
 }
@@ -71,19 +80,34 @@ impl Load {
             Self::Split(clients, seconds) => split::followers(servers, *clients, *seconds).await,
             Self::OverBus(arguments) => split::over_bus(servers, arguments).await,
             Self::Room(event) => event.play(servers).await,
+            Self::Paired(arguments) => crate::paired::measure(servers, arguments).await,
+            Self::HighestRate(seconds) => crate::rates::highest(servers, *seconds).await,
+            Self::Count(count) => count.take(servers).await,
         }
     }
 }
 
 pub(crate) async fn bench(servers: &Servers, arguments: &str) -> Result<Value> {
+    bench_between(servers, arguments, [0, 1]).await
+}
+
+/// `gateways`: the places of the one for publishers, and of the one for the subscribers of a cluster.
+pub(crate) async fn bench_between(
+    servers: &Servers,
+    arguments: &str,
+    gateways: [usize; 2],
+) -> Result<Value> {
     let (variant, urls) = (servers.variant, servers.urls());
-    let mut bench = servers.tool(&format!("bench {arguments} {}", variant.arguments));
+    let line = format!("bench {arguments} {}", variant.arguments);
+    let mut bench = servers.tool_at(&line, gateways[0]);
     let pids = Vec::from_iter(servers.pids()?.iter().map(u32::to_string));
     bench.args(["--pid", &pids.join(",")]);
     bench.args(variant.has_compression.then_some("--compression"));
     let scenario = arguments.split(' ').next().unwrap_or_default();
     match variant.shape {
-        Shape::Cluster if scenario != "publish" => bench.args(["--subscribe-url", &urls[1]]),
+        Shape::Cluster | Shape::Pair if scenario != "publish" => {
+            bench.args(["--subscribe-url", &urls[gateways[1]]])
+        }
         Shape::Two | Shape::Four | Shape::Spread => bench.args(["--spread", &urls.join(",")]),
         _ => &mut bench,
     };
@@ -178,7 +202,7 @@ fn syncs_per_s(servers: &Servers) -> Result<f64> {
 }
 
 /// Sent by the whole machine. procfs cannot read this file if the kernel lacks UDP-Lite.
-fn datagrams() -> Result<f64> {
+pub(crate) fn datagrams() -> Result<f64> {
     let table = fs::read_to_string("/proc/net/snmp")?;
     let values = table.lines().rfind(|line| line.starts_with("Udp:"));
     let sent = values.and_then(|values| values.split(' ').nth(4));

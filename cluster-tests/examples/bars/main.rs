@@ -5,9 +5,12 @@
 #![expect(clippy::disallowed_methods, reason = "shell: measures real processes")]
 
 mod centrifugo;
+mod counts;
 mod http2;
 mod loads;
+mod paired;
 mod performance;
+mod rates;
 mod room;
 mod rows;
 mod servers;
@@ -61,7 +64,13 @@ impl Arguments {
     fn select(&self) -> Result<Vec<Row>> {
         let is_fixed = matches!(
             self.set,
-            Set::Delivery | Set::Cluster | Set::Channels | Set::Durable
+            Set::Delivery
+                | Set::Cluster
+                | Set::Channels
+                | Set::Durable
+                | Set::Rates
+                | Set::Paired
+                | Set::Counts
         );
         let is_ignored = is_fixed && self.clients.is_some();
         ensure!(!is_ignored, "this set has a fixed number of clients");
@@ -79,7 +88,8 @@ impl Arguments {
         for row in &mut rows {
             row.variants
                 .retain(|variant| self.shape.is_none_or(|shape| variant.shape == shape));
-            if self.compare {
+            // A pair compares the builds by itself.
+            if self.compare && self.set != Set::Paired {
                 row.compare_with_older();
             }
         }
@@ -90,9 +100,10 @@ impl Arguments {
 
     fn runs(&self) -> usize {
         self.runs.unwrap_or(match self.set {
+            Set::Paired => 3,
             _ if self.compare => 5,
-            Set::Delivery | Set::Durable | Set::Http2 | Set::Room => 1,
-            Set::Performance | Set::Split => 3,
+            Set::Delivery | Set::Durable | Set::Http2 | Set::Room | Set::Counts => 1,
+            Set::Performance | Set::Split | Set::Rates => 3,
             Set::Wss
             | Set::Centrifuge
             | Set::History

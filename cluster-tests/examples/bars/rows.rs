@@ -24,8 +24,16 @@ const GIVEN_BACK: &str = "/given_back_percent";
 const AGAIN: &str = "/again_to_first";
 const LOG: &str = "/log_mb";
 /// Of all other figures, less is better.
-pub(crate) const MORE_IS_BETTER: [&str; 7] =
-    [RATE, DELIVERIES, ACKS, SUBSCRIBED, GIVEN_BACK, AGAIN, LOG];
+pub(crate) const MORE_IS_BETTER: [&str; 8] = [
+    crate::rates::HIGHEST,
+    RATE,
+    DELIVERIES,
+    ACKS,
+    SUBSCRIBED,
+    GIVEN_BACK,
+    AGAIN,
+    LOG,
+];
 
 pub(crate) const CENTRIFUGE: &str = include_str!("centrifuge.toml");
 const LONG_HISTORY: &str =
@@ -39,6 +47,12 @@ pub(crate) enum Set {
     Cluster,
     /// Many small channels in a cluster, beside Centrifugo
     Channels,
+    /// The highest rate with a p99 below 50 ms, in memory and durable, beside Centrifugo
+    Rates,
+    /// The CPU time of this build and of an older one, in one cluster
+    Paired,
+    /// System calls for each operation, and indirect calls in the program
+    Counts,
     /// Durable channels, on the disk of TMPDIR
     Durable,
     /// TLS and compression
@@ -71,6 +85,9 @@ impl Set {
             Self::Delivery => delivery(time(10), time(20), runs),
             Self::Cluster => cluster(time(4)),
             Self::Channels => Vec::from_iter(LOADS.iter().map(|load| load.row_with_bars(time(5)))),
+            Self::Rates => crate::rates::rows(time(4)),
+            Self::Paired => crate::paired::rows(time(5)),
+            Self::Counts => crate::counts::rows(),
             Self::Durable => durable(time(4)),
             Self::Wss => wss(clients.unwrap_or(4_000), time(10)),
             Self::Http2 => http2(clients.unwrap_or(1_000), time(5)),

@@ -1,9 +1,10 @@
 //! Starts the processes of one variant.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use cluster_tests::certificate::Certificate;
+use cluster_tests::client::request;
 use cluster_tests::cluster::{APP, Cluster};
 use cluster_tests::eventually;
 use cluster_tests::nats::Folder;
@@ -65,11 +66,16 @@ impl Servers {
     }
 
     async fn start_cluster(&mut self, program: &Path) -> Result<()> {
-        let nodes = ["n1", "n2", "n3"];
-        let mut cluster = Cluster::empty(&nodes).await?;
-        (cluster.binary, cluster.shards) = (program.into(), proto::shard::SHARDS_DEFAULT);
+        let nodes = match self.variant.shape {
+            Shape::Pair => &["n1", "n2"][..],
+            _ => &["n1", "n2", "n3"],
+        };
+        let mut cluster = Cluster::empty(nodes).await?;
+        cluster.shards = proto::shard::SHARDS_DEFAULT;
         for name in nodes {
+            cluster.binary = self.program_of(name, program)?;
             let mut node = cluster.node_command(name, &[]).await?;
+            node.args(self.variant.has_disks.then_some("--durable"));
             if !self.has_apps() {
                 let config = self.folder.file("node.toml", self.config)?;
                 node.arg("--config").arg(config);
@@ -77,15 +83,47 @@ impl Servers {
             cluster.add_node_by(name, node).await?;
         }
         for name in (1..=self.variant.shape.gateways()).map(|number| format!("g{number}")) {
+            cluster.binary = self.program_of(&name, program)?;
             let mut gateway = self.for_clients(cluster.gateway_without_apps(&name))?;
             // No load balancer could take a client to another gateway.
             gateway.env("DUNLIN_REBALANCE", "none");
             cluster.add_gateway_by(&name, gateway).await?;
         }
         cluster.ready().await;
+        if self.variant.shape == Shape::Pair {
+            // Nodes of two versions found their cluster in format 1. The older one knows the format of both.
+            let older = if self.variant.program == Program::Older {
+                "n1"
+            } else {
+                "n2"
+            };
+            let admin = &cluster.nodes[older].admin;
+            let finish = async || {
+                let answer = request(admin, "POST", "/admin/upgrade/finish", "", "").await;
+                answer.ok().filter(|answer| answer.status == 200)
+            };
+            eventually("the pair has its highest format", finish).await;
+        }
         cluster.protected().await;
         self.cluster = Some(cluster);
         Ok(())
+    }
+
+    /// In a pair, `n2` and `g2` run the other program. Each process has its own copy of the file, because
+    /// processes that share code also share caches, which is worth more than most changes.
+    fn program_of(&self, process: &str, own: &Path) -> Result<PathBuf> {
+        if self.variant.shape != Shape::Pair {
+            return Ok(own.into());
+        }
+        let other = self
+            .variant
+            .program
+            .other()
+            .path()
+            .context("set OLDER_BINARY")?;
+        let copy = self.folder.path(process);
+        std::fs::copy(if process.ends_with('1') { own } else { &other }, &copy)?;
+        Ok(copy)
     }
 
     async fn start_centrifugo(&mut self, program: &Path) -> Result<()> {
@@ -177,9 +215,13 @@ impl Servers {
 
     /// A command of this version that publishes to the first gateway.
     pub(crate) fn tool(&self, line: &str) -> Command {
+        self.tool_at(line, 0)
+    }
+
+    pub(crate) fn tool_at(&self, line: &str, gateway: usize) -> Command {
         let mut tool = command(line.split_whitespace());
         tool.env("SSL_CERT_FILE", self.certificate.folder.path("tls.crt"));
-        tool.args(["--url", &self.urls()[0]]);
+        tool.args(["--url", &self.urls()[gateway]]);
         tool
     }
 }

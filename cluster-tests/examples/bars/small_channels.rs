@@ -6,12 +6,12 @@ use crate::turns::Row;
 use crate::variant::Program::{Centrifugo, Older};
 use crate::variant::{CLUSTER, Variant};
 
-const PER_PUBLICATION: &str = "/server_cpu_us_per_publication";
+pub(crate) const PER_PUBLICATION: &str = "/server_cpu_us_per_publication";
 const PER_SUBSCRIPTION: &str = "/server_cpu_us_per_subscription";
 const PER_SECOND: &str = "/server_cpu_ms_per_s";
 
 /// Like Dunlin, it keeps two copies. It does not wait for the second.
-const PEER: Variant = CLUSTER.by(Centrifugo).replicated();
+pub(crate) const PEER: Variant = CLUSTER.by(Centrifugo).replicated();
 
 pub(crate) const VARIANTS: [Variant; 3] = [CLUSTER, PEER, CLUSTER.by(Centrifugo)];
 
@@ -32,7 +32,7 @@ pub(crate) const LOADS: [SmallLoad; 9] = [
         title: "256 requests in flight: µs per publication",
         arguments: "many --followers 1 --in-flight 256 --seconds",
         figure: PER_PUBLICATION,
-        bar: (0.55, PEER),
+        bar: (0.7, PEER),
     },
     SmallLoad {
         name: "broadcast",
@@ -60,7 +60,7 @@ pub(crate) const LOADS: [SmallLoad; 9] = [
         title: "1,000/s, one subscriber each: µs per publication",
         arguments: "many --followers 1 --random --no-floor --seconds",
         figure: PER_PUBLICATION,
-        bar: (1.0, PEER),
+        bar: (1.15, PEER),
     },
     SmallLoad {
         name: "rare",

@@ -16,6 +16,15 @@ pub(crate) enum Program {
 impl Program {
     pub(crate) const ALL: [Self; 3] = [Self::Dunlin, Self::Older, Self::Centrifugo];
 
+    /// The second program of a [pair](Shape::Pair).
+    pub(crate) fn other(self) -> Self {
+        if self == Self::Older {
+            Self::Dunlin
+        } else {
+            Self::Older
+        }
+    }
+
     /// `None` if its variable is not set.
     pub(crate) fn path(self) -> Option<PathBuf> {
         let path = match self {
@@ -37,6 +46,8 @@ pub(crate) enum Shape {
     Durable,
     /// Three nodes; publishers use one gateway, and subscribers another
     Cluster,
+    /// A node and a gateway of this program, and the same of the other one
+    Pair,
     /// Three nodes, and subscribers at two gateways
     Two,
     /// Three nodes, and subscribers at four gateways
@@ -50,7 +61,7 @@ impl Shape {
     pub(crate) const fn gateways(self) -> usize {
         match self {
             Self::Dev | Self::Server | Self::Durable => 1,
-            Self::Cluster | Self::Two => 2,
+            Self::Cluster | Self::Pair | Self::Two => 2,
             Self::Four => 4,
             // None needs more than 16,384 open files.
             Self::Spread => 8,
@@ -63,6 +74,8 @@ pub(crate) struct Variant {
     pub(crate) shape: Shape,
     pub(crate) has_tls: bool,
     pub(crate) has_compression: bool,
+    /// Whether the nodes of a cluster have durable channels.
+    pub(crate) has_disks: bool,
     /// Whether the Redis of Centrifugo has a replica.
     pub(crate) has_replica: bool,
     /// Whether the metrics of each process are read twice a second.
@@ -82,6 +95,7 @@ impl Variant {
             shape,
             has_tls: false,
             has_compression: false,
+            has_disks: false,
             has_replica: false,
             is_scraped: false,
             arguments: "",
@@ -99,6 +113,11 @@ impl Variant {
 
     pub(crate) const fn tls(mut self) -> Self {
         self.has_tls = true;
+        self
+    }
+
+    pub(crate) const fn durable(mut self) -> Self {
+        self.has_disks = true;
         self
     }
 
@@ -121,6 +140,7 @@ impl Variant {
 impl fmt::Display for Variant {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut words = vec![format!("{:?} {:?}", self.program, self.shape).to_lowercase()];
+        words.extend(self.has_disks.then(|| "durable".into()));
         words.extend(self.has_replica.then(|| "replica".into()));
         words.extend(self.has_tls.then(|| "tls".into()));
         words.extend(self.has_compression.then(|| "deflate".into()));

@@ -353,7 +353,9 @@ async fn each_way_of_publishing_to_small_channels_is_counted() -> Result<()> {
     let of_server = format!("--protocol centrifugo --seconds 1 --pid {}", server.pid());
     for (way, each) in [
         ("--random --rate 200 --no-floor", 200),
+        ("--open-loop --rate 200 --no-floor", 200),
         ("--in-flight 4", 1),
+        ("--in-flight 1 --batch 9 --in-order", 9),
         ("--in-flight 1 --broadcast 7", 7),
         ("--in-flight 1 --batch 9", 9),
     ] {
@@ -367,7 +369,12 @@ async fn each_way_of_publishing_to_small_channels_is_counted() -> Result<()> {
         assert_eq!(report["deliveries_expected"], deliveries);
         assert!(number(&report, "/server_cpu_us_per_publication")? > 0.0);
     }
-    for flags in ["--batch 9 --rate 5", "--broadcast 9 --random"] {
+    for flags in [
+        "--batch 9 --rate 5",
+        "--broadcast 9 --random",
+        "--batch 9 --open-loop",
+        "--in-flight 1 --broadcast 9 --in-order",
+    ] {
         let line = format!("bench many {flags} {of_server}");
         fails(&server, &line, 64, "cannot be used with").await?;
     }

@@ -8,7 +8,7 @@ use dunlin_config::exit::{Exit, Failure};
 
 use super::crowd::Followers;
 use super::floor::{self, Rounds};
-use super::pace::{self, Pace, Progress};
+use super::pace::{self, Loop, Pace, Progress};
 use super::process::now_ns;
 use super::report::Report;
 use super::saturation::{Group, Saturation};
@@ -49,6 +49,9 @@ pub(crate) struct ManyOptions {
     /// Publish at random times to random channels, instead of evenly and in turns.
     #[arg(long)]
     random: bool,
+    /// Keep the rate however slowly the server answers, and count each latency from the planned time.
+    #[arg(long, conflicts_with_all = ["in_flight", "broadcast", "batch"])]
+    open_loop: bool,
     /// Publish as fast as the server acknowledges, with this many concurrent requests. There is no floor.
     #[arg(long, value_name = "REQUESTS", value_parser = clap::value_parser!(u32).range(1..=4_096), conflicts_with_all = ["rate", "random"])]
     in_flight: Option<u32>,
@@ -58,6 +61,9 @@ pub(crate) struct ManyOptions {
     /// Make each request a parallel Centrifuge `batch` of this many publishes. It needs the same flags as `--broadcast`.
     #[arg(long, value_name = "COMMANDS", value_parser = clap::value_parser!(u32).range(1..=10_000), requires = "in_flight", conflicts_with_all = ["rate", "random", "broadcast"])]
     batch: Option<u32>,
+    /// Leave `parallel` out of each batch, so that its commands run one after another.
+    #[arg(long, requires = "batch", conflicts_with_all = ["rate", "random", "broadcast"])]
+    in_order: bool,
     #[command(flatten)]
     common: CommonOptions,
 }
@@ -87,6 +93,7 @@ struct Load<'a> {
     channels: u32,
     rate: u32,
     is_random: bool,
+    kind: Loop,
     /// Replaces the rate.
     saturation: Option<Saturation>,
     common: &'a CommonOptions,
@@ -108,6 +115,7 @@ pub(super) fn run(options: &Options) -> Result<Report, Failure> {
         channels: options.channels,
         rate: options.rate,
         is_random: false,
+        kind: Loop::Closed,
         saturation: None,
         common: &options.common,
     })
@@ -123,18 +131,30 @@ pub(super) fn run_many(options: &ManyOptions) -> Result<Report, Failure> {
     let group = options
         .broadcast
         .map(Group::Broadcast)
-        .or(options.batch.map(Group::ParallelBatch));
+        .or(options.batch.map(if options.in_order {
+            Group::OrderedBatch
+        } else {
+            Group::ParallelBatch
+        }));
     if group.is_some() {
         options
             .common
             .server
             .require_centrifuge("--broadcast or --batch")?;
     }
-    let in_flight = options.in_flight.unwrap_or_default() as usize;
+    let kind = if options.open_loop {
+        Loop::Open
+    } else {
+        Loop::Closed
+    };
+    let in_flight = options
+        .in_flight
+        .map_or(kind.connections(), |requests| requests as usize);
     check_file_limit(in_flight).map_err(|problem| Exit::Usage.because(problem))?;
     start(&Load {
         bench: "many",
         is_random: options.random,
+        kind,
         saturation: options
             .in_flight
             .map(|in_flight| Saturation { in_flight, group }),
@@ -198,9 +218,13 @@ fn measure(load: &Load<'_>) -> Result<Report, Failure> {
             Some(saturation) => {
                 pace::block_on(saturation.publish(&setup, pace, common.seconds, &published))?
             }
-            None => pace::block_on(pace::publish(&setup, pace, &published, |done| {
-                bar.set_position(done)
-            }))?,
+            None => pace::block_on(pace::publish_in(
+                load.kind,
+                &setup,
+                pace,
+                &published,
+                |done| bar.set_position(done),
+            ))?,
         }
         let each = load.subscribers as u64 / u64::from(load.channels);
         let expected = published.published() * each;
@@ -234,13 +258,25 @@ fn measure(load: &Load<'_>) -> Result<Report, Failure> {
                 let each = group.map_or(1, Group::publications);
                 report.value("in_flight", in_flight);
                 report.value("publications_per_request", each);
-                format!("{in_flight} requests in flight, each with {each}")
+                let kind = match group {
+                    None => "requests",
+                    Some(Group::Broadcast(_)) => "broadcasts",
+                    Some(Group::ParallelBatch(_)) => "parallel batches",
+                    Some(Group::OrderedBatch(_)) => "ordered batches",
+                };
+                format!("{in_flight} {kind} in flight, each with {each}")
             }
             None => {
                 report.value("rate", load.rate);
                 report.value("random", load.is_random);
+                report.value("open_loop", load.kind == Loop::Open);
                 let arrivals = if load.is_random { " at random" } else { "" };
-                format!("{}/s{arrivals}", load.rate)
+                let kind = if load.kind == Loop::Open {
+                    " in an open loop"
+                } else {
+                    ""
+                };
+                format!("{}/s{arrivals}{kind}", load.rate)
             }
         };
         report.value("size_bytes", common.size);

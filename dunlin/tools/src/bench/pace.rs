@@ -19,6 +19,8 @@ use crate::random::Random;
 /// Number of connections to the API, so that a publication need not wait for the previous
 /// acknowledgement.
 const LANES: usize = 8;
+/// The same if publications must not wait for each other. With 50 ms each, that is 10,000 a second.
+const OPEN_LANES: usize = 512;
 /// Connections that fill histories, and the bytes of their data.
 const FILL_LANES: u64 = 32;
 const FILL_SIZE: u32 = 128;
@@ -76,7 +78,17 @@ impl Progress {
         size: u32,
     ) -> anyhow::Result<()> {
         let data = setup.payload.data(now_ns(), size as usize);
-        let (status, body) = connection.publish(setup, channel, &data).await?;
+        self.publish_data(setup, connection, channel, &data).await
+    }
+
+    async fn publish_data(
+        &self,
+        setup: &Setup,
+        connection: &mut Publisher,
+        channel: &str,
+        data: &str,
+    ) -> anyhow::Result<()> {
+        let (status, body) = connection.publish(setup, channel, data).await?;
         match status {
             StatusCode::OK => self.published.fetch_add(1, Ordering::Relaxed),
             StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE => {
@@ -91,20 +103,52 @@ impl Progress {
     }
 }
 
-/// Publishes at the rate of `pace`. After a delay, the publishers catch up. Latencies stay
-/// correct, because each publication contains the time at which it was sent.
+/// Whether the server slows the publishers down.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Loop {
+    /// A few publishers wait for their acknowledgements, and catch up after a delay. A publication contains
+    /// the time at which it was sent.
+    Closed,
+    /// Each publication contains the time for which it was planned, so its latency includes any backlog.
+    Open,
+}
+
+impl Loop {
+    pub(super) fn connections(self) -> usize {
+        match self {
+            Self::Closed => LANES,
+            Self::Open => OPEN_LANES,
+        }
+    }
+}
+
+/// Publishes at the rate of `pace`, in a closed loop.
 pub(super) async fn publish(
+    setup: &Setup,
+    pace: Pace<'_>,
+    progress: &Progress,
+    on_each: impl FnMut(u64),
+) -> anyhow::Result<()> {
+    publish_in(Loop::Closed, setup, pace, progress, on_each).await
+}
+
+pub(super) async fn publish_in(
+    kind: Loop,
     setup: &Setup,
     pace: Pace<'_>,
     progress: &Progress,
     mut on_each: impl FnMut(u64),
 ) -> anyhow::Result<()> {
+    let mut connections = Vec::new();
+    for _ in 0..kind.connections() {
+        connections.push(Publisher::connect(setup).await?);
+    }
     let interval = Duration::from_secs(1) / pace.per_s;
-    let (next, next_due) = (Cell::new(0_u64), Cell::new(Instant::now()));
+    let (began, began_ns) = (Instant::now(), now_ns());
+    let (next, next_due) = (Cell::new(0_u64), Cell::new(began));
     let random = RefCell::new(Random::new(now_ns(), 0));
     let on_each = RefCell::new(&mut on_each);
-    let lane = async || {
-        let mut connection = Publisher::connect(setup).await?;
+    let lane = async |mut connection| {
         loop {
             let number = next.get();
             if number >= pace.most || progress.is_enough() {
@@ -118,19 +162,27 @@ pub(super) async fn publish(
                 ),
                 (false, _) => (interval, number),
             };
-            tokio::time::sleep_until(next_due.replace(next_due.get() + pause)).await;
+            let due = next_due.replace(next_due.get() + pause);
+            tokio::time::sleep_until(due).await;
             if progress.is_enough() {
                 return Ok(());
             }
             let in_turn = (turn % u64::from(pace.channels)) as u32;
             let channel = channel(pace.run, in_turn);
-            let publishing = progress.publish(setup, &mut connection, &channel, pace.size);
-            publishing.await?;
+            let at_ns = match kind {
+                Loop::Closed => now_ns(),
+                Loop::Open => began_ns + (due - began).as_nanos() as u64,
+            };
+            let data = setup.payload.data(at_ns, pace.size as usize);
+            progress
+                .publish_data(setup, &mut connection, &channel, &data)
+                .await?;
             (on_each.borrow_mut())(progress.published());
         }
     };
-    let lanes = (0..LANES).map(|_| lane());
-    try_join_all(lanes).await.map(drop)
+    try_join_all(connections.into_iter().map(&lane))
+        .await
+        .map(drop)
 }
 
 /// Publishes `each` messages to every channel of a run, as fast as the server accepts them.

@@ -28,6 +28,7 @@ pub(super) struct Saturation {
 pub(super) enum Group {
     Broadcast(u32),
     ParallelBatch(u32),
+    OrderedBatch(u32),
 }
 
 impl Saturation {
@@ -65,7 +66,8 @@ impl Saturation {
 
 impl Group {
     pub(super) fn publications(self) -> u32 {
-        let (Self::Broadcast(count) | Self::ParallelBatch(count)) = self;
+        let (Self::Broadcast(count) | Self::ParallelBatch(count) | Self::OrderedBatch(count)) =
+            self;
         count
     }
 
@@ -84,11 +86,12 @@ impl Group {
                 "/api/broadcast",
                 json!({ "channels": Vec::from_iter(channels), "data": data }),
             ),
-            Self::ParallelBatch(_) => {
+            Self::ParallelBatch(_) | Self::OrderedBatch(_) => {
+                let parallel = matches!(self, Self::ParallelBatch(_));
                 let publish = |channel| json!({ "publish": { "channel": channel, "data": data } });
                 (
                     "/api/batch",
-                    json!({ "commands": Vec::from_iter(channels.map(publish)), "parallel": true }),
+                    json!({ "commands": Vec::from_iter(channels.map(publish)), "parallel": parallel }),
                 )
             }
         };
