@@ -287,6 +287,7 @@ impl Replicator {
 
     /// An owner has opened a stream to this node.
     fn take(&mut self, from: NodeId, way: Stream) {
+        self.handle(Timestamp::now(), Input::Replaced(&from));
         self.streams += 1;
         let in_use = ways::accept(way.receive, from.clone(), self.streams, self.events.clone());
         self.incoming.insert(
@@ -312,10 +313,6 @@ impl Replicator {
             Event::Echo { to, number, echo } => {
                 let is_present = self.outgoing.get(&to).is_some_and(|w| w.number == number);
                 if is_present && echo.from == to {
-                    if !echo.confirmed.is_empty() && echo.sent_at > 0 {
-                        let lag = now.since(Timestamp(echo.sent_at));
-                        self.metrics.replication_lag.observe(lag.as_secs_f64());
-                    }
                     self.handle(now, Input::Echo(echo));
                 }
             }
@@ -420,6 +417,7 @@ impl Replicator {
                         is_awaited || ticks::has_trouble()
                     });
                 }
+                Effect::Lag(lag) => self.metrics.replication_lag.observe(lag.as_secs_f64()),
                 Effect::Traffic => ticks::mark_traffic(),
                 Effect::Trouble => ticks::mark_trouble(),
             }

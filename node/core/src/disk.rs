@@ -15,6 +15,7 @@ pub mod claims;
 pub mod compaction;
 pub mod confirmations;
 pub mod format;
+pub mod postponed;
 pub mod recovery;
 
 use std::sync::Arc;

@@ -307,6 +307,7 @@ impl Node {
                         }
                     }
                 }
+                Effect::Lag(_) => {}
                 Effect::Traffic => self.marks.traffic(now),
                 Effect::Trouble => self.marks.trouble(now),
             }

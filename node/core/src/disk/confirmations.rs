@@ -1,5 +1,5 @@
-//! A standby confirms records only when they are on its disk. The rest of an echo leaves at
-//! once, so that a slow disk does not end the owner's lease. Without durable channels,
+//! A standby confirms records only when they are on its disk. The rest of an echo does
+//! [not wait](super::postponed) for that, so that a slow disk does not end the owner's lease. Without durable channels,
 //! only the reports about syncs wait.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -62,8 +62,8 @@ impl Confirmations {
         Some(self.written)
     }
 
-    /// Takes the confirmations out of an echo that have to wait.
-    pub fn hold(&mut self, now: Timestamp, echo: &mut Echo) {
+    /// Takes the confirmations out of an echo that have to wait. Returns whether there are any.
+    pub fn hold(&mut self, now: Timestamp, echo: &mut Echo) -> bool {
         let waits = |shard| {
             self.latest
                 .get(&shard)
@@ -73,13 +73,15 @@ impl Confirmations {
             .confirmed
             .extract_if(.., |confirmation| waits(confirmation.shard))
             .collect();
-        if !confirmed.is_empty() {
-            let later = Echo {
-                confirmed,
-                ..later(echo)
-            };
-            self.held.push_back((self.written, now, later));
+        if confirmed.is_empty() {
+            return false;
         }
+        let later = Echo {
+            confirmed,
+            ..later(echo)
+        };
+        self.held.push_back((self.written, now, later));
+        true
     }
 
     /// All writes up to this one are on disk, unless some were left out. Returns the echoes to send.

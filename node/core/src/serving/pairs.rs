@@ -11,6 +11,7 @@
 //! new connection, everything unconfirmed of all shards is queued at once.
 
 mod flow;
+mod lag;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,7 +22,9 @@ use proto::time::Timestamp;
 use serde::ser::SerializeTuple;
 use serde::{Deserialize, Serialize, Serializer};
 
+pub(crate) use self::flow::FEW_BYTES;
 use self::flow::Flow;
+use self::lag::Unconfirmed;
 use crate::budget::Refused;
 use crate::cluster::Cluster;
 use crate::cluster::lease::{PAIR_BEAT, PAIR_BEAT_IDLE, PairLease};
@@ -64,7 +67,7 @@ pub struct Echo {
     pub from: NodeRef,
     /// The owner.
     pub to: NodeRef,
-    /// [`Batch::sent_at`] of the answered batch.
+    /// [`Batch::sent_at`] of the newest answered batch, or 0.
     pub sent_at: u64,
     /// Shards that have another owner, under a higher fence, unless the standby stays one.
     /// They are processed before the rest of the echo. A standby that knows another owner
@@ -177,6 +180,7 @@ pub struct Pairs {
 struct Pair {
     is_open: bool,
     flow: Flow,
+    unconfirmed: Unconfirmed,
     lease: PairLease,
     sent_at: Option<Timestamp>,
     refused_apps: Refused,
@@ -265,6 +269,7 @@ impl Pairs {
         if let Some(pair) = self.pairs.get_mut(to) {
             pair.is_open = true;
             pair.flow = Flow::default();
+            pair.unconfirmed = Unconfirmed::default();
             pair.sent_at = None;
             pair.lease.reopened(now);
             effects.push(Effect::Reopened(to.clone()));
@@ -276,6 +281,13 @@ impl Pairs {
         if let Some(pair) = self.pairs.get_mut(to) {
             pair.is_open = false;
             pair.flow = Flow::default();
+        }
+    }
+
+    /// How long the batches have taken that an echo confirms.
+    pub fn lags(&mut self, now: Timestamp, echo: &Echo, observe: impl FnMut(Duration)) {
+        if let Some(pair) = self.pairs.get_mut(&echo.from) {
+            pair.unconfirmed.confirm(now, &echo.confirmed, observe);
         }
     }
 
@@ -329,11 +341,13 @@ impl Pairs {
             let mut is_due = pair.flow.is_due() || needs_beat(pair);
             while is_due {
                 pair.sent_at = Some(now);
+                let parts = pair.flow.take(now);
+                pair.unconfirmed.add(now, &parts);
                 effects.push(Effect::Send(Batch {
                     from: self.me.clone(),
                     to: to.clone(),
                     sent_at: now.0,
-                    parts: pair.flow.take(now),
+                    parts,
                 }));
                 is_due = pair.flow.is_due();
             }
@@ -346,6 +360,7 @@ impl Pair {
         Self {
             is_open: false,
             flow: Flow::default(),
+            unconfirmed: Unconfirmed::default(),
             lease: PairLease::new(now),
             sent_at: None,
             refused_apps: Refused::None,

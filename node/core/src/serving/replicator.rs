@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use proto::id::NodeRef;
+use proto::id::{NodeId, NodeRef};
 use proto::namespace::Namespaces;
 use proto::shard::ShardId;
 use proto::time::Timestamp;
@@ -27,7 +27,9 @@ use crate::cluster::lease::{Grant, NodeLease};
 use crate::cluster::{Cluster, Command, Replica, ReplicaSet, Standby};
 use crate::disk::Entry;
 use crate::disk::confirmations::{Confirmations, LastSync};
+use crate::disk::postponed::Postponed;
 use crate::shard::effect::{Proposal, ToReplicator};
+use crate::shard::record::Changes;
 use crate::shard::replication::Leases;
 
 /// Leases that still hold are published at most this often.
@@ -57,6 +59,8 @@ pub enum Input<'a> {
     Echo(Echo),
     /// An owner has opened a stream to this node.
     Accepted(&'a NodeRef),
+    /// Echoes to an owner will take another stream.
+    Replaced(&'a NodeId),
     /// An owner has sent a batch.
     Batch(Batch),
     /// The leader has granted a lease.
@@ -112,6 +116,8 @@ pub enum Effect {
         /// Whether a task may be waiting for them, and has to be woken.
         is_awaited: bool,
     },
+    /// A standby has confirmed a batch after this time.
+    Lag(Duration),
     /// Records are being replicated, so the node is not quiet.
     Traffic,
     /// A lease may end soon, or standbys change, so all timers should be fast.
@@ -146,6 +152,9 @@ pub struct Replicator {
     pairs: Pairs,
     replicas: Replicas,
     confirmations: Confirmations,
+    postponed: Postponed,
+    /// The size of the last batch, at a durable node.
+    batch_bytes: usize,
     lease: NodeLease,
     agreed: Arc<Agreed>,
     applied: u64,
@@ -181,6 +190,8 @@ impl Replicator {
             log,
             replicas,
             confirmations: Confirmations::default(),
+            postponed: Postponed::default(),
+            batch_bytes: 0,
             lease: NodeLease::default(),
             agreed,
             applied: 0,
@@ -231,11 +242,20 @@ impl Replicator {
             }
             Input::Closed(to) => self.pairs.closed(to),
             Input::Echo(echo) => {
+                self.pairs
+                    .lags(now, &echo, |lag| effects.push(Effect::Lag(lag)));
                 self.pairs.echo(now, echo, &mut self.pair_effects);
                 self.pass_on_pairs(effects);
             }
-            Input::Accepted(from) => self.replicas.opened(from),
+            Input::Accepted(from) => {
+                self.postponed.forget(&from.id);
+                self.replicas.opened(from);
+            }
+            Input::Replaced(from) => self.postponed.forget(from),
             Input::Batch(batch) => {
+                if self.log == LogUse::Durable {
+                    self.batch_bytes = batch.parts.iter().map(Changes::bytes).sum();
+                }
                 self.replicas.batch(now, batch, &mut self.replica_effects);
                 self.pass_on_replicas(now, effects);
             }
@@ -246,8 +266,10 @@ impl Replicator {
             }
             Input::Proposed => self.is_proposing = false,
             Input::Synced { number, is_written } => {
-                let echoes = self.confirmations.synced(number, is_written);
-                effects.extend(echoes.into_iter().map(Effect::Echo));
+                for mut echo in self.confirmations.synced(number, is_written) {
+                    self.postponed.add_time(&mut echo);
+                    effects.push(Effect::Echo(echo));
+                }
             }
             Input::Tick { is_quiet, disk } => self.tick(now, is_quiet, disk, effects),
             Input::Age => self.replicas.tick(now, self.has_lease(now)),
@@ -313,6 +335,7 @@ impl Replicator {
         self.pass_on_pairs(effects);
         let before = std::mem::replace(&mut self.agreed, Arc::clone(agreed));
         if !Arc::ptr_eq(agreed, &before) {
+            self.postponed.forget_all();
             self.replicas
                 .follow(now, Arc::clone(agreed), &mut self.replica_effects);
             if !Arc::ptr_eq(&agreed.gone, &before.gone) {
@@ -340,6 +363,7 @@ impl Replicator {
             self.replicas
                 .set_disk_full(disk.is_full || self.confirmations.is_stalled());
         }
+        effects.extend(self.postponed.tick(now).map(Effect::Echo));
         if is_quiet && !has_trouble {
             self.pairs.tick_idle(now, &mut self.pair_effects);
         } else {
@@ -428,12 +452,17 @@ impl Replicator {
         if !entries.is_empty() || last.is_some() {
             effects.push(Effect::Write(entries, last));
         }
-        effects.extend(self.replica_effects.drain(..).map(|effect| match effect {
-            replicas::Effect::Echo(mut echo) => {
-                self.confirmations.hold(now, &mut echo);
-                Effect::Echo(echo)
-            }
-            replicas::Effect::Begin(succession) => Effect::Begin(succession),
-        }));
+        for effect in self.replica_effects.drain(..) {
+            effects.extend(match effect {
+                replicas::Effect::Echo(mut echo) => {
+                    let is_held = self.confirmations.hold(now, &mut echo);
+                    let held_bytes = is_held.then_some(self.batch_bytes);
+                    self.postponed
+                        .answer(now, echo, held_bytes)
+                        .map(Effect::Echo)
+                }
+                replicas::Effect::Begin(succession) => Some(Effect::Begin(succession)),
+            });
+        }
     }
 }

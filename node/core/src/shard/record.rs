@@ -47,6 +47,11 @@ pub struct Changes {
 }
 
 impl Changes {
+    /// The approximate size of its records.
+    pub fn bytes(&self) -> usize {
+        self.records.iter().map(|record| record.bytes()).sum()
+    }
+
     /// Whether it has only records of probes, which change no channel.
     pub fn are_probes(&self) -> bool {
         let is_probe = |record: &Record| match record {

@@ -24,7 +24,7 @@ const WINDOW_MAX: usize = 16 * 1_024 * 1_024;
 const QUEUEING_MIN: Duration = Duration::from_millis(10);
 const QUEUEING_MAX: Duration = Duration::from_millis(60);
 /// So few bytes add nothing to a round trip.
-const FEW_BYTES: usize = 16 * 1_024;
+pub(crate) const FEW_BYTES: usize = 16 * 1_024;
 
 /// The records for one standby that wait, and the bytes that are on their way.
 #[derive(Debug)]
@@ -55,8 +55,7 @@ impl Default for Flow {
 
 impl Flow {
     pub(super) fn push(&mut self, now: Timestamp, part: Changes) {
-        let bytes = part.records.iter().map(|record| record.bytes()).sum();
-        self.queue.push_back((now, bytes, part));
+        self.queue.push_back((now, part.bytes(), part));
     }
 
     /// Whether records wait, and the window has room.
