@@ -10,6 +10,7 @@ use std::time::Duration;
 use proto_bus::system;
 use rustix::net::sockopt;
 use socket2::SockRef;
+use tokio::io::Interest;
 use tokio::net::TcpStream;
 use tokio::task::AbortHandle;
 
@@ -74,10 +75,25 @@ impl io::Read for Socket {
             return read;
         }
         match &mut self.tls {
-            None => self.stream.try_read(buffer),
+            None => read_plain(&self.stream, buffer),
             Some(tls) => tls.read(&self.stream, buffer),
         }
     }
+}
+
+/// A read that leaves room in the buffer has emptied the socket, so no further one has to find that out. The
+/// runtime keeps the readiness for the end of a socket, and for input that has arrived meanwhile.
+fn read_plain(stream: &TcpStream, buffer: &mut [u8]) -> io::Result<usize> {
+    let mut short = None;
+    let read = stream.try_io(Interest::READABLE, || {
+        let count = io::Read::read(&mut &*SockRef::from(stream), buffer)?;
+        if count == 0 || count == buffer.len() {
+            return Ok(count);
+        }
+        short = Some(count);
+        Err(io::ErrorKind::WouldBlock.into())
+    });
+    short.map_or(read, Ok)
 }
 
 impl io::Write for Socket {
@@ -90,6 +106,8 @@ impl io::Write for Socket {
 
     fn write_vectored(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         match &mut self.tls {
+            // `send` takes a shorter way through the kernel than `writev`.
+            None if slices.len() == 1 => self.stream.try_write(&slices[0]),
             None => self.stream.try_write_vectored(slices),
             Some(tls) => tls.write_record(&self.stream, slices),
         }
@@ -139,6 +157,29 @@ pub(crate) fn tune(stream: impl AsFd, limits: &OutboxLimits) -> io::Result<()> {
 mod tests {
     use super::*;
     use std::net::{Ipv4Addr, TcpListener, TcpStream as TcpStdStream};
+
+    #[tokio::test]
+    async fn an_end_that_arrives_with_the_last_data_is_read() {
+        let listener = tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0))
+            .await
+            .unwrap();
+        for length in [3, 4, 9] {
+            let mut client = TcpStdStream::connect(listener.local_addr().unwrap()).unwrap();
+            io::Write::write_all(&mut client, &vec![1; length]).unwrap();
+            drop(client);
+            let (stream, mut counts) = (listener.accept().await.unwrap().0, Vec::new());
+            let reading = async {
+                while counts.last() != Some(&0) {
+                    stream.readable().await.unwrap();
+                    counts.extend(read_plain(&stream, &mut [0; 4]).ok());
+                }
+            };
+            tokio::time::timeout(Duration::from_secs(20), reading)
+                .await
+                .unwrap();
+            assert_eq!(counts.iter().sum::<usize>(), length);
+        }
+    }
 
     #[test]
     fn client_socket_has_a_small_buffer_and_a_timeout() {
