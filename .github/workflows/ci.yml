@@ -7,7 +7,8 @@ jobs:
   test:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
-    env: { RUSTFLAGS: -Dwarnings }
+    # RUSTFLAGS would replace the flags of .cargo/config.toml.
+    env: { CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_RUSTFLAGS: -Dwarnings }
     steps:
       - uses: actions/checkout@v4
       - uses: ./.github/actions/prerequisites
