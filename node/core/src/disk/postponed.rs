@@ -1,7 +1,7 @@
 //! An echo whose confirmations all wait for the disk says little, and would wake the owner once more for
 //! each publication. So it is postponed, and its time leaves together with the confirmations.
 //!
-//! It leaves at the next tick otherwise, and an owner gets some echo every [`PACE`]. So a slow disk
+//! It leaves at the next tick otherwise, and an owner gets some echo every 25 ms. So a slow disk
 //! still ends no lease.
 
 use std::collections::BTreeMap;
