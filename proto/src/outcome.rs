@@ -119,7 +119,7 @@ impl CallerId {
 pub struct Refused {
     /// Who it is.
     pub id: CallerId,
-    /// How it is told from others.
+    /// What identifies it.
     pub known_by: KnownBy,
 }
 
