@@ -79,9 +79,15 @@ impl Callers {
             if is_address && (number > OF_ADDRESS_MAX || !serves_others(Some(app))) {
                 continue;
             }
+            // A user is one caller, whether its tokens have expired or are wrong.
+            let known_by = if is_address {
+                KnownBy::Address
+            } else {
+                KnownBy::Token
+            };
             let (counted, last) = self
                 .known
-                .entry((app.clone(), caller))
+                .entry((app.clone(), Refused { known_by, ..caller }))
                 .or_insert((Vec::new(), now));
             let first = number.min(counted.is_empty().into());
             for_risk
@@ -177,6 +183,21 @@ mod tests {
                 clients > 0 && per_s < 3
             );
         }
+    }
+
+    #[test]
+    fn a_user_with_expired_and_wrong_tokens_counts_three_times() {
+        let key = (
+            "shop".parse().ok(),
+            Operation::Connect,
+            ErrorCode::BadToken.into(),
+        );
+        let (id, mut tally) = (CallerId::of("7"), Tally::default());
+        for known_by in [KnownBy::Token, KnownBy::ExpiredToken].repeat(10) {
+            tally.count(key.clone(), Some(Refused { id, known_by }));
+        }
+        let counted = Callers::default().without_repeats(Timestamp(0), tally, |_| 20);
+        assert_eq!((counted.for_risk[&key], counted.for_outage[&key]), (1, 3));
     }
 
     proptest::proptest! {
