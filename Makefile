@@ -13,7 +13,7 @@ PROFILE ?= release
 
 .PHONY: help dev cluster check only test test-all test-rest nightly verify installation prerequisites programs docs performance
 .PHONY: rest rest-processes rest-simulation nightly-tests portable
-.PHONY: lint lint-rust lint-other audit fix profiling measured sim revealing reproduce chaos soak released-clients day fuzz bars bars-wss bars-centrifuge bars-history compare bench packages release from-source packages-test image kubernetes screenshots
+.PHONY: lint lint-rust lint-other audit fix profiling measured sim revealing reproduce chaos soak released-clients day fuzz bars bars-wss bars-centrifuge bars-history compare bench trained packages release from-source packages-test image kubernetes screenshots
 
 help:
 	@echo 'make dev     run everything in one process'
@@ -44,6 +44,7 @@ help:
 	@echo 'make performance CENTRIFUGO=program   measure, and write the figures and the chart of docs/performance.md'
 	@echo 'make packages   make a tarball and a Debian package in target/packages'
 	@echo 'make release   make all files of a release, for both architectures, in target/packages'
+	@echo 'make trained packages   train the compiler first, for a faster program; also before make release'
 	@echo 'make packages-test   make a release, then install and start each package (as root)'
 	@echo 'make image   make the container image, as an archive in target/images'
 	@echo 'make kubernetes   test the Helm chart on the cluster of KUBECONFIG'
@@ -236,6 +237,18 @@ compare: measured
 
 bench:
 	cargo run --release -- bench fanout
+
+# The profile is used only if `trained` is a goal of the same command, so an old one is never used by accident.
+host = $(shell rustc --print host-tuple)
+ifneq ($(filter trained,$(MAKECMDGOALS)),)
+packages release: export TRAINED_PROFILE = $(target)/dunlin.profdata
+packages release: trained
+endif
+
+trained:
+	scripts/prerequisites first
+	cargo build --release --locked -p dunlin --target $(host) --config "target.$(host).rustflags=['-Cprofile-generate']"
+	scripts/train '$(target)/$(host)/release/dunlin' '$(target)/dunlin.profdata'
 
 packages:
 	scripts/packages

@@ -10,12 +10,13 @@ jobs:
   build:
     if: github.event_name != 'release'
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 120
     steps:
       - uses: actions/checkout@v4
       - uses: azure/setup-helm@v4
-      - run: sudo apt-get update && sudo apt-get install -y gcc-aarch64-linux-gnu
-      - run: make release
+      - run: sudo apt-get update && sudo apt-get install -y gcc-aarch64-linux-gnu postgresql redis-server
+      - run: rustup component add llvm-tools
+      - run: make trained release
       - name: Compare the tag with the version
         if: github.ref_type == 'tag'
         run: test -e "target/packages/dunlin-${GITHUB_REF_NAME#v}.tgz"
