@@ -23,7 +23,7 @@ const LENIENCY_PERIOD: Duration = Duration::from_millis(500);
 
 pub(crate) fn run(flags: &Flags<Dev>, variables: &Variables) -> Result<(), Failure> {
     let (config, source) = Source::open(flags)?;
-    if config.server.mastodon {
+    if config.server.instance.is_some() {
         return crate::mastodon::serve("dev", &config, source, variables);
     }
     let threads = dunlin_config::threads_beside_workers(config.clients.workers);

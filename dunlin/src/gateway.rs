@@ -61,9 +61,9 @@ async fn serve(
         incarnation: Incarnation(UnixTime::now().0),
     };
     let options = Options {
-        drain_delay: config.drain_delay(),
-        leaving: config.leaving(),
-        rebalance: Some(config.rebalance()),
+        drain_delay: config.stopping.drain_delay(),
+        leaving: config.stopping.pace(),
+        rebalance: Some(config.stopping.rebalance()),
         ..Options::new(me, config.namespaces())
     };
     let started = start(&host, &config.clients, source, options, shutdown.clone()).await?;
@@ -81,7 +81,7 @@ async fn serve(
         mode: "gateway".into(),
         name: config.name.to_string(),
         cluster_name: Some(config.bus.cluster.to_string()),
-        bus: Some(config.bus.bus.to_string()),
+        bus: Some(config.bus.servers.to_string()),
         listen: Some(address.to_string()),
         ..Status::default()
     };
@@ -128,8 +128,9 @@ async fn serve(
     };
     // The limit of open files is an upper bound for the number of clients.
     let clients = dunlin_config::open_files::raise_limit().unwrap_or(u64::from(u32::MAX)) as usize;
-    let time_limit =
-        config.drain_delay() + config.leaving().takes(clients) + process::SHUTDOWN_TIMEOUT;
+    let time_limit = config.stopping.drain_delay()
+        + config.stopping.pace().takes(clients)
+        + process::SHUTDOWN_TIMEOUT;
     signals.end_within(time_limit, on_request, rest).await
 }
 

@@ -13,7 +13,7 @@ use crate::roles::gateway::place;
 
 pub(crate) fn run(flags: &Flags<Dev>, variables: &Variables) -> Result<(), Failure> {
     let (config, source) = Source::open(flags)?;
-    if !config.server.mastodon {
+    if config.server.instance.is_none() {
         return Err(Exit::Usage.because(
             "`dunlin mastodon` always serves Mastodon, but --mastodon or DUNLIN_MASTODON is false; remove it, or serve apps with `dunlin server`",
         ));

@@ -37,7 +37,7 @@ const REMAINING_SHARDS: &str = "standbys take over the remaining shards; those t
 
 pub(crate) fn run(flags: &Flags<Node>, variables: &Variables) -> Result<(), Failure> {
     let (config, source) = Source::open(flags)?;
-    let threads = dunlin_config::threads(config.workers);
+    let threads = dunlin_config::threads(config.server.resources.workers);
     process::run(&config.server.clone(), threads, variables, |tokens| {
         serve(config, source, tokens)
     })
@@ -51,10 +51,10 @@ async fn serve(
     let mut signals = Signals::listen()?;
     let (stop, shutdown) = watch::channel(false);
     let (stop_membership, membership_shutdown) = watch::channel(false);
-    crate::private_files::restrict(&config.storage.data);
+    crate::private_files::restrict(&config.data);
     let bus = config.bus.connect(format!("node {}", config.name)).await?;
     let relay = Relay::new(Arc::clone(&bus), config.bus.cluster.clone());
-    let workers = dunlin_config::workers(config.workers);
+    let workers = dunlin_config::workers(config.server.resources.workers);
     let host = Host::open(&config.server, tokens, relay, &[("node", workers)]).await?;
     tokio::spawn(source.report_changes());
     let admin_address = host.admin_address;
@@ -94,14 +94,14 @@ async fn serve(
         mode: "node".into(),
         name: config.name.to_string(),
         cluster_name: Some(config.bus.cluster.to_string()),
-        bus: Some(config.bus.bus.to_string()),
+        bus: Some(config.bus.servers.to_string()),
         quic: Some(membership.address.to_string()),
-        machine: Some(config.machine.clone()),
-        revision: Some(config.revision.clone()),
+        machine: Some(config.cluster.machine.clone()),
+        revision: Some(config.cluster.revision.clone()),
         ..Status::default()
     };
     let ready = readiness(&member, bus, shutdown.clone());
-    let events = journal::load(&config.storage.data);
+    let events = journal::load(&config.data);
     let absence = journal::Absence::after(&events);
     let mut admin = Admin {
         nodes: Some(Arc::new(member.clone())),
@@ -109,7 +109,7 @@ async fn serve(
         tenants: Some(tenants),
         ..host.admin(Role::Node, status, ready, Arc::new(member.clone()))
     };
-    admin.offer_content_token(&config.storage.data);
+    admin.offer_content_token(&config.data);
     admin.errands.set_configuration(&config);
     let parts = Parts {
         node: Some(prepared.part(config.name.clone())),
@@ -117,7 +117,7 @@ async fn serve(
     };
     let stored = tokio::spawn(journal::store(
         admin.journal.subscribe(),
-        config.storage.data.clone(),
+        config.data.clone(),
         shutdown.clone(),
     ));
     let serving = host.serve(admin.clone(), parts, shutdown.clone());
@@ -150,7 +150,7 @@ async fn serve(
                     };
                     if matches!(lived, Ok(true)) {
                         tokio::select! {
-                            () = member.drain(&me, config.drain_timeout(), &mut signals) => {}
+                            () = member.drain(&me, config.stopping.drain_timeout(), &mut signals) => {}
                             // A node that has failed cannot hand over its shards.
                             _ = first_ended.recv() => {}
                         }
@@ -193,17 +193,26 @@ fn membership_config(config: &Node) -> membership::Config {
     membership::Config {
         cluster: config.bus.cluster.clone(),
         name: config.name.clone(),
-        data: config.storage.data.clone(),
-        quic: config.quic,
-        advertise: config.quic_advertise.as_ref().map(ToString::to_string),
-        join: config.join.iter().map(ToString::to_string).collect(),
-        bootstrap_expect: config.bootstrap_expect.map(u16::from),
-        zone: config.effective_zone().to_owned(),
-        machine: config.machine.clone(),
-        witness: config.witness,
+        data: config.data.clone(),
+        quic: config.cluster.quic,
+        advertise: config
+            .cluster
+            .quic_advertise
+            .as_ref()
+            .map(ToString::to_string),
+        join: config
+            .cluster
+            .join
+            .iter()
+            .map(ToString::to_string)
+            .collect(),
+        bootstrap_expect: config.cluster.bootstrap_expect.map(u16::from),
+        zone: config.cluster.effective_zone().to_owned(),
+        machine: config.cluster.machine.clone(),
+        witness: config.cluster.witness,
         certs: config.certs.clone(),
         namespaces: config.namespaces(),
-        disk_wait: Duration::from_secs(config.disk_wait_s.into()),
+        disk_wait: Duration::from_secs(config.cluster.disk_wait_s.into()),
         first_format: dunlin_config::environment::first_format(),
         shards: dunlin_config::environment::shards(),
         version: env!("CARGO_PKG_VERSION"),

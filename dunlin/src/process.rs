@@ -44,13 +44,17 @@ pub(crate) fn run<F>(
 where
     F: Future<Output = Result<(), Failure>>,
 {
-    crate::output::set_json(config.log == LogFormat::Json);
-    let token_file = config.admin_token_file.as_deref().map(TokenFile::open);
+    crate::output::set_json(config.operations.log == LogFormat::Json);
+    let token_file = config
+        .operations
+        .admin_token_file
+        .as_deref()
+        .map(TokenFile::open);
     let token_file = token_file
         .transpose()
         .map_err(|problem| Exit::Config.because(problem))?;
     telemetry::init(
-        config.log,
+        config.operations.log,
         config
             .instance
             .as_ref()
@@ -93,7 +97,7 @@ where
         return_pages_at_once: crate::allocator::return_pages_at_once,
     };
     process.register();
-    runtime.spawn(review(config.memory_limit, config.sized_for));
+    runtime.spawn(review(config.resources.memory_limit, config.sized_for));
     let only_token = config.admin_token.as_ref().map(Tokens::of_operator);
     let tokens = token_file.as_ref().map(TokenFile::tokens);
     let tokens = tokens.or(only_token.map(Arc::new));

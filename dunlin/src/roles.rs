@@ -97,7 +97,7 @@ impl<'a> Host<'a> {
         Admin {
             tokens: self.tokens.clone(),
             content_token: None,
-            hosts: self.server.admin_hosts.as_slice().into(),
+            hosts: self.server.operations.admin_hosts.as_slice().into(),
             exporter: Arc::clone(&self.exporter),
             ready,
             status,

@@ -15,7 +15,7 @@ pub(crate) fn run(flags: &Flags<Single>, variables: &Variables) -> Result<(), Fa
     let threads = dunlin_config::threads_beside_workers(config.clients.workers);
     process::run(&config.server, threads, variables, |tokens| async {
         process::warn_about_file_limit(&config.clients);
-        let data = &config.storage.data;
+        let data = &config.data;
         crate::private_files::restrict(data);
         let namespaces = config.namespaces();
         let kept = match (namespaces.has_only_durable(), namespaces.has_durable()) {
@@ -37,16 +37,13 @@ pub(crate) fn run(flags: &Flags<Single>, variables: &Variables) -> Result<(), Fa
                 node::Single::open(data, first_format()).map_err(crate::roles::node::failed)?,
             )),
         };
-        let domains = config
-            .clients
-            .acme
-            .as_ref()
-            .map_or_else(String::new, |acme| {
-                let domains = acme.scope.domains.join(", ");
-                format!(
-                    "  domains   {domains}   if no certificate arrives, `dunlin status` says why\n"
-                )
-            });
+        let domains = match &config.clients.tls {
+            Some(gateway::tls::Source::Acme(acme)) => format!(
+                "  domains   {}   if no certificate arrives, `dunlin status` says why\n",
+                acme.scope.domains.join(", ")
+            ),
+            _ => String::new(),
+        };
         let greet = |clients, admin| {
             crate::output::greet(&format!(
                 "Dunlin {} is running.\n\n  clients   {}\n{domains}  admin     http://{admin}\n  data      {}   {kept}\n",

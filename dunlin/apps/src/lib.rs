@@ -127,7 +127,7 @@ impl Follower {
         if let Some(url) = clients.apps_database.clone() {
             tokio::spawn(database::follow(
                 url,
-                clients.apps_table.clone(),
+                clients.sources.apps_table.clone(),
                 mailbox.clone(),
             ));
         }
@@ -143,7 +143,7 @@ impl Follower {
             mirror: Mirror::default(),
             counted: Vec::new(),
             problems: BTreeMap::new(),
-            needs_apps: !clients.mastodon,
+            needs_apps: !clients.sources.mastodon,
             has_been_whole: false,
         };
         let first = follower.combine();

@@ -1,119 +1,54 @@
-//! The settings with which `dunlin server` orders its certificate.
+//! The values of the keys with which `dunlin server` orders its certificate.
 
-use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-use gateway::core::acme::Scope;
-use gateway::tls::acme;
-use schemars::JsonSchema;
-use serde::Serialize;
+use clap::Arg;
+use serde::{Deserializer, Serialize};
 use url::{Host, Url};
 
-use crate::file::File;
-use crate::http2::Http2;
-use crate::keys::AcmeKeys;
-use crate::values::List;
-use crate::{Clients, outgoing};
+use crate::key::prelude::*;
 
 /// A domain as a certificate has it: in lower case and ASCII, without a final dot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub(crate) struct Domain(String);
+pub(crate) struct Domain(pub(crate) String);
 
 /// An e-mail address.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub(crate) struct Email(String);
+pub(crate) struct Email(pub(crate) String);
 
 /// The URL of an ACME directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub(crate) struct Directory(String);
+pub(crate) struct Directory(pub(crate) String);
 
-/// Settings of a server that orders its certificate. Without domains, it orders none.
-#[derive(Debug, Clone, Serialize, JsonSchema)]
-pub(crate) struct Acme {
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    #[schemars(with = "Vec<String>")]
-    acme: Vec<Domain>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<String>")]
-    acme_email: Option<Email>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<String>")]
-    acme_directory: Option<Directory>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    acme_ca: Option<PathBuf>,
-}
+/// A list whose flag must not be empty: an unset variable of a shell would otherwise turn TLS off.
+pub(crate) struct Domains;
 
-impl AcmeKeys {
-    pub(crate) fn has_domains(&self) -> bool {
-        self.acme.iter().any(|list| !list.0.is_empty())
-    }
-}
+impl Syntax<Vec<Domain>> for Domains {
+    const VALUE_NAME: &'static str = "DOMAINS";
 
-impl Acme {
-    pub(crate) fn from_file(file: &File) -> Result<Self, String> {
-        let keys = &file.acme;
-        let mut domains: Vec<Domain> = Vec::new();
-        for domain in keys.acme.iter().flat_map(|list| &list.0) {
-            if !domains.contains(domain) {
-                domains.push(domain.clone());
-            }
+    fn parse(text: &str) -> Result<Vec<Domain>, String> {
+        let list: Vec<Domain> = List::parse(text)?;
+        if list.is_empty() {
+            return Err("expected a domain such as ws.example.com".into());
         }
-        let others = [
-            ("acme_email", keys.acme_email.is_some()),
-            ("acme_directory", keys.acme_directory.is_some()),
-            ("acme_ca", keys.acme_ca.is_some()),
-        ];
-        if domains.is_empty()
-            && let Some((key, _)) = others.iter().find(|(_, is_set)| *is_set)
-        {
-            return Err(format!(
-                "{key} is set and acme is not; name the domain with --acme DOMAIN"
-            ));
-        }
-        if !domains.is_empty() && file.clients.tls_cert.is_some() {
-            return Err(
-                "acme and tls_cert are both set; the certificate is either ordered or read from files, so remove one of them".into(),
-            );
-        }
-        let default = || {
-            keys.has_domains()
-                .then(|| Directory(acme::LETS_ENCRYPT.into()))
-        };
-        Ok(Self {
-            acme: domains,
-            acme_email: keys.acme_email.clone(),
-            acme_directory: keys.acme_directory.clone().or_else(default),
-            acme_ca: keys.acme_ca.clone(),
-        })
+        Ok(list)
     }
 
-    /// With domains, gives the clients their certificate, and the defaults that browsers need.
-    pub(crate) fn apply(&self, file: &File, data: &Path, clients: &mut Clients) {
-        let Some(Directory(directory)) = self.acme_directory.clone() else {
-            return;
-        };
-        if file.clients.listen.is_none() {
-            clients.listen = (std::net::Ipv4Addr::UNSPECIFIED, acme::CHECKED_PORT).into();
-        }
-        clients.http2 = file.clients.http2.unwrap_or(Http2::Requests);
-        let domains = self.acme.iter().map(|domain| domain.0.clone()).collect();
-        clients.acme = Some(acme::Config {
-            scope: Scope { directory, domains },
-            email: self.acme_email.clone().map(|email| email.0),
-            ca: self.acme_ca.clone(),
-            folder: data.join("acme"),
-            proxies: outgoing::proxies(),
-        });
+    fn read<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Domain>, D::Error> {
+        List::read(from)
     }
-}
 
-/// Reads the flag. An empty one, as from an unset variable of a shell, must not turn TLS off.
-pub(crate) fn domains(text: &str) -> Result<List<Domain>, String> {
-    let list: List<Domain> = text.parse()?;
-    if list.0.is_empty() {
-        return Err("expected a domain such as ws.example.com".into());
+    fn flag(flag: Arg) -> Arg {
+        flag.action(clap::ArgAction::Append)
     }
-    Ok(list)
+
+    fn join(first: Vec<Domain>, second: Vec<Domain>) -> Vec<Domain> {
+        List::join(first, second)
+    }
+
+    fn is_absent(domains: &Vec<Domain>) -> bool {
+        domains.is_empty()
+    }
 }
 
 impl FromStr for Domain {
@@ -189,8 +124,12 @@ impl FromStr for Directory {
 
 #[cfg(test)]
 mod tests {
+    use gateway::Http2;
+    use gateway::tls::{Source, acme};
+
     use super::*;
-    use crate::{Gateway, Single};
+    use crate::file::File;
+    use crate::{Clients, Gateway, Single};
 
     fn file(text: &str) -> File {
         File::parse(&format!("data = 'd'\nname = 'n'\n{text}")).unwrap()
@@ -226,7 +165,7 @@ mod tests {
             ("-a.example.com", "not a domain"),
             (" , ", "expected a domain"),
         ] {
-            let problem = domains(text).unwrap_err();
+            let problem = Domains::parse(text).unwrap_err();
             assert!(problem.contains(reason), "{text}: {problem}");
         }
     }
@@ -234,11 +173,20 @@ mod tests {
     #[test]
     fn acme_changes_defaults_and_no_explicit_setting() {
         let clients = |text: &str| Single::from_file(&file(text)).unwrap().clients;
-        let shown = |clients: &Clients| (clients.listen.port(), clients.http2, clients.scheme());
+        let shown = |clients: &Clients| {
+            (
+                clients.listen.port(),
+                clients.connections.http2(),
+                clients.scheme(),
+            )
+        };
         assert_eq!(shown(&clients("acme = ''")), (6001, Http2::All, "http"));
         let ordered = clients("acme = ['b.example', 'a.example, B.example.']");
         assert_eq!(shown(&ordered), (443, Http2::Requests, "https"));
-        let scope = ordered.acme.unwrap().scope;
+        let Some(Source::Acme(ordered)) = ordered.tls else {
+            panic!("it orders none")
+        };
+        let scope = ordered.scope;
         assert_eq!(scope.domains, ["b.example", "a.example"]);
         assert_eq!(scope.directory, acme::LETS_ENCRYPT);
         let explicit = clients("acme = 'a.example'\nhttp2 = 'all'\nlisten = '[::]:8443'");

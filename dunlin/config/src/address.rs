@@ -4,23 +4,37 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::str::FromStr;
 
+use clap::Arg;
 use ipnet::IpNet;
 use proto::app::Secret;
-use serde::{Deserialize, Serialize, Serializer};
+use serde::de::IntoDeserializer;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::indirect::Reference;
 use super::values::{clean, items};
+use crate::key::prelude::*;
+use crate::key::scalar::Scalar;
 
 /// The error for an invalid address to listen on.
-pub(crate) const LISTEN: &str = "expected IP:PORT, such as 127.0.0.1:6001 or [::1]:6001, or :PORT for all \
+const LISTEN: &str = "expected IP:PORT, such as 127.0.0.1:6001 or [::1]:6001, or :PORT for all \
     IPv4 addresses; host names are not supported";
 
 /// Parses an address to listen on.
-pub(crate) fn to_listen_on(text: &str) -> Result<SocketAddr, String> {
+fn to_listen_on(text: &str) -> Result<SocketAddr, String> {
     let all = if text.starts_with(':') { "0.0.0.0" } else { "" };
     format!("{all}{text}")
         .parse()
         .map_err(|_| LISTEN.to_owned())
+}
+
+pub(crate) struct ListenAddress;
+
+impl<T: From<SocketAddr>> Syntax<T> for ListenAddress {
+    const VALUE_NAME: &'static str = "IP:PORT";
+
+    fn parse(text: &str) -> Result<T, String> {
+        to_listen_on(text).map(T::from)
+    }
 }
 
 /// The setting `listen`.
@@ -75,6 +89,44 @@ impl FromStr for Listen {
     }
 }
 
+impl Serialize for Listen {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        match self {
+            Self::Port(port) => to.collect_str(port),
+            Self::Address(address) => to.collect_str(address),
+            Self::Variable(before, name) => to.collect_str(&format_args!("{before}${name}")),
+        }
+    }
+}
+
+/// The file can also have `{ env = "NAME" }`.
+pub(crate) struct ListenOrVariable;
+
+impl Syntax<Option<Listen>> for ListenOrVariable {
+    const VALUE_NAME: &'static str = "IP:PORT";
+
+    fn parse(text: &str) -> Result<Option<Listen>, String> {
+        text.parse().map(Some)
+    }
+
+    fn read<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Listen>, D::Error> {
+        #[derive(Deserialize)]
+        #[serde(
+            untagged,
+            expecting = "expected an address, a port or { env = \"NAME\" }"
+        )]
+        enum Written {
+            Variable { env: String },
+            Other(Scalar),
+        }
+        let text = match Written::deserialize(from)? {
+            Written::Variable { env } => format!("${env}"),
+            Written::Other(scalar) => scalar.text()?,
+        };
+        OptionalText::read(text.into_deserializer())
+    }
+}
+
 /// The error for an invalid admin address.
 const ADMIN: &str = "expected IP:PORT, such as 127.0.0.1:9601, or a port of this machine; host names are not supported";
 
@@ -84,6 +136,16 @@ pub fn admin(text: &str) -> Result<SocketAddr, String> {
         return Ok((Ipv4Addr::LOCALHOST, port).into());
     }
     text.parse().map_err(|_| ADMIN.to_owned())
+}
+
+pub(crate) struct AdminAddress;
+
+impl Syntax<Option<SocketAddr>> for AdminAddress {
+    const VALUE_NAME: &'static str = "IP:PORT";
+
+    fn parse(text: &str) -> Result<Option<SocketAddr>, String> {
+        admin(text).map(Some)
+    }
 }
 
 /// The URLs of the NATS servers, separated by commas. They can contain a password, which
@@ -181,6 +243,41 @@ impl fmt::Debug for BusServers {
 impl Serialize for BusServers {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_str(self)
+    }
+}
+
+/// The setting `bus`. A flag leaves its error here, because clap would print the value with its password.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct UncheckedServers(pub(crate) Result<BusServers, InvalidServers>);
+
+impl Default for UncheckedServers {
+    fn default() -> Self {
+        Self("nats://127.0.0.1:4222".parse())
+    }
+}
+
+impl Serialize for UncheckedServers {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        self.0.as_ref().ok().serialize(to)
+    }
+}
+
+pub(crate) struct Urls;
+
+impl Syntax<UncheckedServers> for Urls {
+    const VALUE_NAME: &'static str = "URL";
+
+    fn parse(text: &str) -> Result<UncheckedServers, String> {
+        Ok(UncheckedServers(text.parse()))
+    }
+
+    fn read<'de, D: Deserializer<'de>>(from: D) -> Result<UncheckedServers, D::Error> {
+        let servers: Option<BusServers> = Joined::read(from)?;
+        Ok(servers.map(Ok).map(UncheckedServers).unwrap_or_default())
+    }
+
+    fn flag(flag: Arg) -> Arg {
+        secret(flag)
     }
 }
 

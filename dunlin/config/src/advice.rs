@@ -1,31 +1,39 @@
 //! The remedy for a key that is misspelt, is in the wrong table, or has the wrong shape.
 
-use crate::address::LISTEN;
-use crate::file::File;
-use crate::layout;
+use crate::keys;
 
 /// What to do instead of giving `log` a level.
 pub const LOG_LEVEL: &str = "the variable RUST_LOG sets the level of the log, as in RUST_LOG=debug";
 
 /// The top-level keys of all commands.
-pub(crate) fn top_level_keys() -> Vec<String> {
-    let schema = schemars::schema_for!(File).to_value();
-    let properties = schema["properties"].as_object().into_iter().flatten();
-    properties.map(|(key, _)| key.clone()).collect()
+pub(crate) fn top_level_keys() -> Vec<&'static str> {
+    let subjects = keys::top_level();
+    let all = subjects.iter().flat_map(|subject| subject.in_file());
+    let mut names = Vec::from_iter(all.map(|key| key.name));
+    names.sort_unstable();
+    names
+}
+
+fn headers() -> impl Iterator<Item = &'static str> {
+    keys::tables().into_iter().map(|(header, _)| header)
+}
+
+/// The headers of the tables that have a key.
+fn homes(key: &str) -> Vec<&'static str> {
+    let tables = keys::tables().into_iter();
+    let tables = tables.filter(|(_, table)| table.keys.iter().any(|known| known.name == key));
+    tables.map(|(header, _)| header).collect()
 }
 
 /// What to write instead of a key that is not among the `known` ones of its table.
 pub(crate) fn about_unknown_key(key: &str, known: &[&str]) -> String {
     let mut places = Vec::new();
-    let is_header = |table: &layout::Table| table.header.trim_matches(['[', ']']) == key;
-    if let Some(table) = layout::tables().into_iter().find(is_header) {
-        places.push(format!("in no other table; write {}", table.header));
-    } else if top_level_keys().iter().any(|known| known == key) {
+    if let Some(header) = headers().find(|header| header.trim_matches(['[', ']']) == key) {
+        places.push(format!("in no other table; write {header}"));
+    } else if top_level_keys().contains(&key) {
         places.push("at the top of the file, before the first table".to_owned());
     }
-    let tables = layout::tables().into_iter();
-    let tables = tables.filter(|table| table.keys.contains(&key));
-    places.extend(tables.map(|table| format!("in {}", table.header)));
+    places.extend(homes(key).iter().map(|header| format!("in {header}")));
 
     let spelt = key.to_lowercase().replace('-', "_");
     let likeness = |known: &str| strsim::normalized_damerau_levenshtein(&spelt, known);
@@ -49,10 +57,12 @@ pub(crate) fn about_unknown_key(key: &str, known: &[&str]) -> String {
 /// The advice for a key of an app from Centrifugo that stands elsewhere. Adding that table would change
 /// who may connect, so it must not be the first remedy.
 fn for_ordinary_app(key: &str) -> Option<String> {
-    let tables = layout::tables().into_iter();
-    let mut homes = tables.filter(|table| table.keys.contains(&key)).peekable();
-    let header = homes.peek()?.header.to_owned();
-    if !homes.all(|table| table.header.contains("apps.centrifuge")) {
+    let homes = homes(key);
+    let header = homes.first()?;
+    if !homes
+        .iter()
+        .all(|header| header.contains("apps.centrifuge"))
+    {
         return None;
     }
     let remedy = match key {
@@ -93,7 +103,7 @@ pub(crate) fn reword(path: &str, message: &str) -> String {
     }
     let names = path.split('.').filter_map(|part| part.split('[').next());
     let key = Vec::from_iter(names).join(".");
-    let is_list = |table: &layout::Table| table.header == format!("[[{key}]]");
+    let is_list = |header| header == format!("[[{key}]]");
     match (key.as_str(), message) {
         // The message of a wrong type repeats the value.
         _ if key.ends_with("secret") || (key == "bus" && message.starts_with("invalid type")) => {
@@ -102,9 +112,7 @@ pub(crate) fn reword(path: &str, message: &str) -> String {
         _ if key.contains(".centrifuge") && message.starts_with("invalid type: string") => {
             "expected a table or a list, not a text".into()
         }
-        // The message of the standard library.
-        (_, "invalid socket address syntax") => LISTEN.into(),
-        (_, "invalid type: map, expected a sequence") if layout::tables().iter().any(is_list) => {
+        (_, "invalid type: map, expected a sequence") if headers().any(is_list) => {
             format!(
                 "each entry begins with the line [[{key}]], with two brackets; its keys and its own tables follow that line"
             )

@@ -4,8 +4,10 @@ use std::str::FromStr;
 
 use proto::app::Secret;
 use proto::id::AppId;
+use serde::Serialize;
 
 use super::values;
+use crate::app::MaskedSecret;
 use crate::exit::{Exit, Failure};
 
 /// The credentials of an app.
@@ -19,20 +21,14 @@ pub struct AppArgument {
 /// The unparsed text of a flag. clap repeats a value that it cannot parse in its
 /// error message, and this one contains a secret. So clap accepts any text, and
 /// parsing comes later.
-#[derive(Clone)]
-pub struct AppText(Secret);
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub struct AppText(MaskedSecret);
 
 impl FromStr for AppText {
     type Err = std::convert::Infallible;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        Ok(Self(Secret::new(text)))
-    }
-}
-
-impl std::fmt::Debug for AppText {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.0.fmt(f)
+        Ok(Self(MaskedSecret(Secret::new(text))))
     }
 }
 

@@ -15,139 +15,104 @@ use proto::app::Secret;
 use proto::app::centrifuge::{
     ANY_NAMESPACE, Anonymous, Api, Options, PATHS, Policy, Proxy, Settings, is_credential,
 };
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::app::MaskedSecret;
-use super::webhook::number;
-use super::{Dev, written};
+use crate::Dev;
+use crate::key::prelude::*;
 pub(crate) use namespace::CentrifugeNamespace;
 pub(crate) use proxy::CentrifugeProxy;
-pub(crate) use switch::Centrifuge;
+pub(crate) use switch::{Centrifuge, SwitchOrTable};
 pub(crate) use tokens::CentrifugeTokens;
 
-/// The settings of an app that [comes from Centrifugo](../migrate/centrifugo.md). Its namespaces then decide about access in all protocols.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct CentrifugeConfig {
-    /// Whether Centrifuge clients may also show tokens of the app, and backends its secret at `/apps/ID/api`. Every such token then has the rights of a connected user, and passes no connect proxy.
-    #[serde(
-        deserialize_with = "written::boolean",
-        default,
-        skip_serializing_if = "Option::is_none"
-    )]
-    app_tokens: Option<bool>,
-    /// Key of the server API. Without one, there is no server API.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<String>")]
-    api_key: Option<MaskedSecret>,
-    /// Whether everybody who reaches the server API may use it, without a key. Give it an `api_listen` that only backends reach.
-    #[serde(
-        deserialize_with = "written::boolean",
-        default,
-        skip_serializing_if = "std::ops::Not::not"
-    )]
-    api_without_key: bool,
-    /// Whether errors of the server API have an HTTP status other than 200.
-    #[serde(deserialize_with = "written::boolean", default)]
-    api_errors_as_status: bool,
-    /// Whether this app also has the paths without `/app/KEY`. The only app with this table has them anyway.
-    #[serde(deserialize_with = "written::boolean", default)]
-    pub(super) bare_paths: bool,
-    /// Paths that replace those without `/app/KEY`, such as `{ websocket = "/ws", api = "/internal/api" }`. The names are `api`, `emulation` and those of the transports. Needs `bare_paths`.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    paths: BTreeMap<String, String>,
-    /// Whether the backend checks the header `Origin`, which its proxies must get. Then `allowed_origins = ["*"]` also admits pages whose `Cookie` or `Authorization` goes to a proxy.
-    #[serde(
-        deserialize_with = "written::boolean",
-        default,
-        skip_serializing_if = "std::ops::Not::not"
-    )]
-    backend_checks_origin: bool,
-    /// When a client may connect without a user: `never`, `with_token` or `always`.
-    #[serde(deserialize_with = "written::word", default)]
-    anonymous: AnonymousConfig,
-    /// Seconds between the pings of the server.
-    #[serde(deserialize_with = "written::seconds", default = "number::<25>")]
-    ping_interval_s: u32,
-    /// Seconds in which a client must answer a ping; 0 means that it need not.
-    #[serde(deserialize_with = "written::seconds", default = "number::<8>")]
-    pong_timeout_s: u32,
-    /// Seconds in which a client must send `connect`.
-    #[serde(deserialize_with = "written::seconds", default = "number::<10>")]
-    connect_timeout_s: u32,
-    /// Seconds after the expiry of a token in which a client can refresh it.
-    #[serde(deserialize_with = "written::seconds", default = "number::<25>")]
-    expiry_grace_s: u32,
-    /// Seconds by which failures of a refresh proxy extend a connection or a subscription in total; by default 3600. The statuses 401 and 403 end it at once.
-    #[serde(
-        deserialize_with = "written::optional_seconds",
-        default,
-        skip_serializing_if = "Option::is_none"
-    )]
-    refresh_outage_s: Option<u32>,
-    /// Maximum subscriptions of a connection; by default 128, or `subscriptions_max` if that is lower.
-    #[serde(
-        deserialize_with = "written::optional_count",
-        default,
-        skip_serializing_if = "Option::is_none"
-    )]
-    channels_max: Option<u32>,
-    /// Maximum calls of one connection that are at proxies at once; by default an eighth of the proxy's `requests_max`. Further commands wait. With 1, the backend gets the calls in order.
-    #[serde(
-        deserialize_with = "written::optional_count",
-        default,
-        skip_serializing_if = "Option::is_none"
-    )]
-    client_concurrency: Option<u32>,
-    /// Maximum publications in the answer to a client's `history`.
-    #[serde(deserialize_with = "written::count", default = "number::<300>")]
-    history_limit: u32,
-    /// The character that ends the namespace in a name. Choose `.` for namespaces whose channels Pusher's SDKs can name.
-    #[serde(deserialize_with = "written::text", default = "colon")]
-    namespace_boundary: char,
-    /// Whether each user is subscribed to `#USER`.
-    #[serde(deserialize_with = "written::boolean", default)]
-    personal_channel: bool,
-    /// The namespace of these channels.
-    #[serde(deserialize_with = "written::text", default)]
-    personal_namespace: String,
-    /// Name of the proxy that decides about clients without a token.
-    #[serde(
-        deserialize_with = "written::optional",
-        default,
-        skip_serializing_if = "Option::is_none"
-    )]
-    connect_proxy: Option<String>,
-    /// Name of the proxy that extends connections when they expire.
-    #[serde(
-        deserialize_with = "written::optional",
-        default,
-        skip_serializing_if = "Option::is_none"
-    )]
-    refresh_proxy: Option<String>,
-    /// Names of the proxies for `rpc`, by the namespace of the method, such as `{ "" = "backend" }`. `*` stands for all other methods.
-    #[serde(default)]
-    rpc_proxies: BTreeMap<String, String>,
-    /// What verifies connection tokens.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    tokens: Option<CentrifugeTokens>,
-    /// What verifies subscription tokens; by default the same.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    subscription_tokens: Option<CentrifugeTokens>,
-    /// The proxies, by name.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    proxies: BTreeMap<String, CentrifugeProxy>,
-    /// The options of channels.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    namespaces: Vec<CentrifugeNamespace>,
-}
+table!(
+    /// The settings of an app that [comes from Centrifugo](../migrate/centrifugo.md). Its namespaces then decide about access in all protocols.
+    pub(crate) struct CentrifugeConfig {
+        /// Whether Centrifuge clients may also show tokens of the app, and backends its secret at `/apps/ID/api`. Every such token then has the rights of a connected user, and passes no connect proxy.
+        #[key(Since(Three), Boolean, default = None)]
+        app_tokens: Option<bool>,
+        /// Key of the server API. Without one, there is no server API.
+        #[key(Since(Two), Plain, default = None)]
+        api_key: Option<MaskedSecret>,
+        /// Whether everybody who reaches the server API may use it, without a key. Give it an `api_listen` that only backends reach.
+        #[key(Since(Three), Boolean, default = false)]
+        api_without_key: bool,
+        /// Whether errors of the server API have an HTTP status other than 200.
+        #[key(Since(Two), Boolean, default = false)]
+        api_errors_as_status: bool,
+        /// Whether this app also has the paths without `/app/KEY`. The only app with this table has them anyway.
+        #[key(Since(Two), Boolean, default = false)]
+        pub(super) bare_paths: bool,
+        /// Paths that replace those without `/app/KEY`, such as `{ websocket = "/ws", api = "/internal/api" }`. The names are `api`, `emulation` and those of the transports. Needs `bare_paths`.
+        #[key(Since(Three), Plain, default = BTreeMap::new())]
+        paths: BTreeMap<String, String>,
+        /// Whether the backend checks the header `Origin`, which its proxies must get. Then `allowed_origins = ["*"]` also admits pages whose `Cookie` or `Authorization` goes to a proxy.
+        #[key(Since(Three), Boolean, default = false)]
+        backend_checks_origin: bool,
+        /// When a client may connect without a user: `never`, `with_token` or `always`.
+        #[key(Since(Two), Word, default = AnonymousConfig::WithToken)]
+        anonymous: AnonymousConfig,
+        /// Seconds between the pings of the server.
+        #[key(Since(Two), Seconds, range = 1..=3_600, default = 25)]
+        ping_interval_s: u32,
+        /// Seconds in which a client must answer a ping; 0 means that it need not.
+        #[key(Since(Two), Seconds, range = 0..=3_600, default = 8)]
+        pong_timeout_s: u32,
+        /// Seconds in which a client must send `connect`.
+        #[key(Since(Two), Seconds, range = 1..=3_600, default = 10)]
+        connect_timeout_s: u32,
+        /// Seconds after the expiry of a token in which a client can refresh it.
+        #[key(Since(Two), Seconds, range = 0..=3_600, default = 25)]
+        expiry_grace_s: u32,
+        /// Seconds by which failures of a refresh proxy extend a connection or a subscription in total; by default 3600. The statuses 401 and 403 end it at once.
+        #[key(Since(Three), Seconds, range = 0..=30 * 24 * 3_600, default = None)]
+        refresh_outage_s: Option<u32>,
+        /// Maximum subscriptions of a connection; by default 128, or `subscriptions_max` if that is lower.
+        #[key(Since(Two), Count, range = 1..=100_000, default = None)]
+        channels_max: Option<u32>,
+        /// Maximum calls of one connection that are at proxies at once; by default an eighth of the proxy's `requests_max`. Further commands wait. With 1, the backend gets the calls in order.
+        #[key(Since(Three), Count, range = 1..=256, default = None)]
+        client_concurrency: Option<u32>,
+        /// Maximum publications in the answer to a client's `history`.
+        #[key(Since(Two), Count, range = 1..=100_000, default = 300)]
+        history_limit: u32,
+        /// The character that ends the namespace in a name. Choose `.` for namespaces whose channels Pusher's SDKs can name.
+        #[key(Since(Two), Text, default = ':')]
+        namespace_boundary: char,
+        /// Whether each user is subscribed to `#USER`.
+        #[key(Since(Two), Boolean, default = false)]
+        personal_channel: bool,
+        /// The namespace of these channels.
+        #[key(Since(Two), Text, default = String::new())]
+        personal_namespace: String,
+        /// Name of the proxy that decides about clients without a token.
+        #[key(Since(Two), OptionalText, default = None)]
+        connect_proxy: Option<String>,
+        /// Name of the proxy that extends connections when they expire.
+        #[key(Since(Two), OptionalText, default = None)]
+        refresh_proxy: Option<String>,
+        /// Names of the proxies for `rpc`, by the namespace of the method, such as `{ "" = "backend" }`. `*` stands for all other methods.
+        #[key(Since(Two), Plain, default = BTreeMap::new())]
+        rpc_proxies: BTreeMap<String, String>,
+        /// What verifies connection tokens.
+        #[key(Since(Two), Tables, default = None)]
+        tokens: Option<CentrifugeTokens>,
+        /// What verifies subscription tokens; by default the same.
+        #[key(Since(Two), Tables, default = None)]
+        subscription_tokens: Option<CentrifugeTokens>,
+        /// The proxies, by name.
+        #[key(Since(Two), Tables, default = BTreeMap::new())]
+        proxies: BTreeMap<String, CentrifugeProxy>,
+        /// The options of channels.
+        #[key(Since(Two), Tables, default = Vec::new())]
+        namespaces: Vec<CentrifugeNamespace>,
+    }
+);
 
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum AnonymousConfig {
     Never,
-    #[default]
     WithToken,
     Always,
 }
@@ -171,28 +136,8 @@ impl CentrifugeConfig {
         serde_json::from_value(settings).expect("these keys exist")
     }
 
-    /// A key that gateways of 0.2.0 reject, if it has one.
-    pub(super) fn key_of_format_3(&self) -> Option<&'static str> {
-        let mut tokens = self.tokens.iter().chain(&self.subscription_tokens);
-        let keys = [
-            ("client_concurrency", self.client_concurrency.is_some()),
-            ("refresh_outage_s", self.refresh_outage_s.is_some()),
-            ("app_tokens", self.app_tokens.is_some()),
-            ("api_without_key", self.api_without_key),
-            ("paths", !self.paths.is_empty()),
-            ("backend_checks_origin", self.backend_checks_origin),
-            ("direct", self.proxies.values().any(|proxy| proxy.direct)),
-            (
-                "a list in audience",
-                tokens.any(CentrifugeTokens::lists_audiences),
-            ),
-        ];
-        keys.into_iter()
-            .find_map(|(key, is_set)| is_set.then_some(key))
-    }
-
     /// Whether its paths rely on the key `bare_paths` of the app, which gateways of 0.3.0 do not read for them.
-    pub(super) fn has_paths_by_app(&self) -> bool {
+    fn has_paths_by_app(&self) -> bool {
         !self.paths.is_empty() && !self.bare_paths
     }
 
@@ -220,30 +165,6 @@ impl CentrifugeConfig {
     }
 
     fn checked(&self, has_bare_paths: bool) -> Result<Settings, Invalid> {
-        for (key, value, least, most) in [
-            ("ping_interval_s", self.ping_interval_s, 1, 3_600),
-            ("pong_timeout_s", self.pong_timeout_s, 0, 3_600),
-            ("connect_timeout_s", self.connect_timeout_s, 1, 3_600),
-            ("expiry_grace_s", self.expiry_grace_s, 0, 3_600),
-            (
-                "refresh_outage_s",
-                self.refresh_outage_s.unwrap_or(0),
-                0,
-                30 * 24 * 3_600,
-            ),
-            ("channels_max", self.channels_max.unwrap_or(1), 1, 100_000),
-            (
-                "client_concurrency",
-                self.client_concurrency.unwrap_or(1),
-                1,
-                256,
-            ),
-            ("history_limit", self.history_limit, 1, 100_000),
-        ] {
-            if !(least..=most).contains(&value) {
-                return Err((key.into(), format!("expected {least} to {most}")));
-            }
-        }
         if !self.namespace_boundary.is_ascii_punctuation()
             || "$#,".contains(self.namespace_boundary)
         {
@@ -445,8 +366,4 @@ impl Proxies {
 
 fn within(table: String) -> impl Fn(Invalid) -> Invalid {
     move |(key, why)| (format!("{table}.{key}"), why)
-}
-
-fn colon() -> char {
-    ':'
 }

@@ -1,17 +1,42 @@
 //! The setting `apps_database`. Errors never contain a part of it.
 
+use std::convert::Infallible;
+use std::str::FromStr;
+
 use gateway::core::database::Dialect;
 use gateway::database::Server;
+use proto::app::Secret;
+use serde::{Serialize, Serializer};
 
 use super::webhook::SecretUrl;
 use super::{environment, values};
 
 const EXPECTED: &str = "apps_database: expected postgres://USER:PASSWORD@HOST/NAME or mysql://…, with special characters as %XX";
 
-/// The URL, if all of it can be followed.
-pub(super) fn check(text: &str) -> Result<SecretUrl, String> {
-    let url = text.parse().map_err(|_| EXPECTED)?;
-    server(&url).map(|_| url)
+/// Any text. It is checked later, because clap would print an invalid one with its password.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct UncheckedUrl(Secret);
+
+impl FromStr for UncheckedUrl {
+    type Err = Infallible;
+
+    fn from_str(text: &str) -> Result<Self, Infallible> {
+        Ok(Self(Secret::new(text)))
+    }
+}
+
+impl Serialize for UncheckedUrl {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        self.0.expose().parse::<SecretUrl>().ok().serialize(to)
+    }
+}
+
+impl UncheckedUrl {
+    /// The URL, if all of it can be followed.
+    pub(crate) fn check(&self) -> Result<SecretUrl, String> {
+        let url = self.0.expose().parse().map_err(|_| EXPECTED)?;
+        server(&url).map(|_| url)
+    }
 }
 
 /// The server of the URL, with the password that `.pgpass` has at present.

@@ -24,7 +24,7 @@ impl File {
 
     /// Adds what the variables define and this configuration does not.
     pub(super) fn add_foreign(&mut self) -> Result<(), String> {
-        if !self.sections.apps.is_empty() || self.clients.apps_database.is_some() {
+        if !self.sections.apps.is_empty() || self.keys.sources.apps_database.is_some() {
             return Ok(());
         }
         let variables = environment::of_other_servers();
@@ -34,23 +34,29 @@ impl File {
         let import = server.import(&Value::Null, &variables)?;
         let (_, other) = to_file(&import)
             .map_err(|why| format!("the variables of {server:?} cannot be used: {why}"))?;
-        let (own, theirs) = (&mut self.clients, other.clients);
-        if !self.acme.has_domains() {
-            own.listen = own.listen.take().or(theirs.listen);
+        let (own, theirs) = (&mut self.keys, other.keys);
+        if !own.tls.has_domains() {
+            own.basics.listen = own.basics.listen.take().or(theirs.basics.listen);
+            if own.tls.tls_cert.is_none() && own.tls.tls_key.is_none() {
+                (own.tls.tls_cert, own.tls.tls_key) = (theirs.tls.tls_cert, theirs.tls.tls_key);
+            }
         }
-        own.metrics_listen = own.metrics_listen.or(theirs.metrics_listen);
-        own.activity_timeout_s = own.activity_timeout_s.or(theirs.activity_timeout_s);
-        (own.apps_database, own.apps_table) = (theirs.apps_database, theirs.apps_table);
-        if own.metrics_names.is_empty() {
-            own.metrics_names = theirs.metrics_names;
+        let metrics = &mut own.operations;
+        metrics.metrics_listen = metrics.metrics_listen.or(theirs.operations.metrics_listen);
+        if metrics.metrics_names.is_empty() {
+            metrics.metrics_names = theirs.operations.metrics_names;
         }
-        if own.tls_cert.is_none() && own.tls_key.is_none() && !self.acme.has_domains() {
-            (own.tls_cert, own.tls_key) = (theirs.tls_cert, theirs.tls_key);
+        own.sources.apps_database = theirs.sources.apps_database;
+        own.sources.apps_table = theirs.sources.apps_table;
+        if !self.stated.contains("activity_timeout_s") {
+            own.connections.activity_timeout_s = theirs.connections.activity_timeout_s;
+        }
+        if !self.stated.contains("drain_window_s") {
+            own.stopping.drain_window_s = theirs.stopping.drain_window_s;
         }
         if self.sections.limits.connections_max == 0 {
             self.sections.limits.connections_max = other.sections.limits.connections_max;
         }
-        self.gateway.drain_window_s = self.gateway.drain_window_s.or(other.gateway.drain_window_s);
         (self.sections.apps, self.foreign) = (other.sections.apps, import.notes);
         Ok(())
     }

@@ -6,86 +6,62 @@ use std::sync::Arc;
 use gateway::tokens::pem;
 use proto::app::issuer::{ISSUERS_MAX, Issuer, Key, Keys};
 use proto::app::template::Template;
-use schemars::JsonSchema;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
 use super::app::MaskedSecret;
 use super::webhook::SecretUrl;
-use super::written;
+use crate::key::Needed;
+use crate::key::prelude::*;
 
-/// An identity provider whose tokens an app accepts. See [tokens](../protocol/tokens.md).
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct IssuerConfig {
-    /// The claim `iss` of its tokens, byte for byte. An empty text matches tokens without `iss`.
-    #[serde(deserialize_with = "written::text")]
-    issuer: String,
-    /// Address of its key set. Set exactly one of `jwks_url`, `public_key` and `secret`.
-    #[serde(
-        deserialize_with = "written::optional",
-        default,
-        skip_serializing_if = "Option::is_none"
-    )]
-    #[schemars(with = "Option<String>")]
-    jwks_url: Option<SecretUrl>,
-    /// Its public key or certificate in PEM, for RS256, ES256 or EdDSA.
-    #[serde(
-        deserialize_with = "written::optional",
-        default,
-        skip_serializing_if = "Option::is_none"
-    )]
-    public_key: Option<String>,
-    /// The secret that it shares, for HS256.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<String>")]
-    secret: Option<MaskedSecret>,
-    /// The value that `audience_claim` must have or list, or a list of such values, such as the ids of a web and a mobile client. Required with `jwks_url`, because a provider signs the tokens of many applications with the same keys.
-    #[serde(
-        deserialize_with = "audiences",
-        default,
-        skip_serializing_if = "Option::is_none"
-    )]
-    #[schemars(with = "Option<String>")]
-    audience: Option<Audiences>,
-    /// Whether tokens need no `audience`. Set it only if the issuer serves this application alone.
-    #[serde(
-        deserialize_with = "written::boolean",
-        default,
-        skip_serializing_if = "std::ops::Not::not"
-    )]
-    any_audience: bool,
-    /// The claim that names the audience.
-    #[serde(deserialize_with = "written::text", default = "audience_claim")]
-    audience_claim: String,
-    /// Further claims, each with the value that it must have or list, such as `{ token_use = "access" }`.
-    #[serde(default)]
-    #[schemars(with = "BTreeMap<String, String>")]
-    require: BTreeMap<String, Value>,
-    /// The id of the user, with placeholders for claims; by default `{sub}`. Required if the app has several issuers, whose subjects may collide.
-    #[serde(
-        deserialize_with = "written::optional",
-        default,
-        skip_serializing_if = "Option::is_none"
-    )]
-    user: Option<String>,
-    /// The claims that become the `user_info` in presence channels.
-    #[serde(deserialize_with = "written::list", default)]
-    info: Vec<String>,
-    /// Patterns of the channels that each valid token may subscribe to and read, such as `private-user.{sub}`.
-    #[serde(deserialize_with = "written::list", default)]
-    subscribe: Vec<String>,
-    /// Patterns of the channels to which it may publish by HTTP.
-    #[serde(deserialize_with = "written::list", default)]
-    publish: Vec<String>,
-    /// Patterns of the channels in which it may send client events, if the app has `client_events`.
-    #[serde(deserialize_with = "written::list", default)]
-    client_events: Vec<String>,
-    /// Whether the claims `subscribe`, `publish` and `client_events` of a token count as well. Set it only if users cannot influence them.
-    #[serde(deserialize_with = "written::boolean", default)]
-    trust_patterns: bool,
-}
+table!(
+    /// An identity provider whose tokens an app accepts. See [tokens](../protocol/tokens.md).
+    pub(crate) struct IssuerConfig {
+        /// The claim `iss` of its tokens, byte for byte. An empty text matches tokens without `iss`.
+        #[key(Since(Two), Text)]
+        issuer: String,
+        /// Address of its key set. Set exactly one of `jwks_url`, `public_key` and `secret`.
+        #[key(Since(Two), OptionalText, default = None)]
+        jwks_url: Option<SecretUrl>,
+        /// Its public key or certificate in PEM, for RS256, ES256 or EdDSA.
+        #[key(Since(Two), OptionalText, default = None)]
+        public_key: Option<String>,
+        /// The secret that it shares, for HS256.
+        #[key(Since(Two), Plain, default = None)]
+        secret: Option<MaskedSecret>,
+        /// The value that `audience_claim` must have or list, or a list of such values, such as the ids of a web and a mobile client. Required with `jwks_url`, because a provider signs the tokens of many applications with the same keys.
+        #[key(Since(Two), OneOrSeveral, default = None)]
+        audience: Option<Audiences>,
+        /// Whether tokens need no `audience`. Set it only if the issuer serves this application alone.
+        #[key(Since(Three), Boolean, default = false)]
+        any_audience: bool,
+        /// The claim that names the audience.
+        #[key(Since(Two), Text, default = "aud".into())]
+        audience_claim: String,
+        /// Further claims, each with the value that it must have or list, such as `{ token_use = "access" }`.
+        #[key(Since(Two), Plain, default = BTreeMap::new())]
+        require: BTreeMap<String, Value>,
+        /// The id of the user, with placeholders for claims; by default `{sub}`. Required if the app has several issuers, whose subjects may collide.
+        #[key(Since(Two), OptionalText, default = None)]
+        user: Option<String>,
+        /// The claims that become the `user_info` in presence channels.
+        #[key(Since(Two), List, default = Vec::new())]
+        info: Vec<String>,
+        /// Patterns of the channels that each valid token may subscribe to and read, such as `private-user.{sub}`.
+        #[key(Since(Two), Patterns, default = Vec::new())]
+        subscribe: Vec<String>,
+        /// Patterns of the channels to which it may publish by HTTP.
+        #[key(Since(Two), Patterns, default = Vec::new())]
+        publish: Vec<String>,
+        /// Patterns of the channels in which it may send client events, if the app has `client_events`.
+        #[key(Since(Two), Patterns, default = Vec::new())]
+        client_events: Vec<String>,
+        /// Whether the claims `subscribe`, `publish` and `client_events` of a token count as well. Set it only if users cannot influence them.
+        #[key(Since(Two), Boolean, default = false)]
+        trust_patterns: bool,
+    }
+);
 
 /// One value, or a list of them. A value can contain commas.
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -130,31 +106,6 @@ pub(super) fn issuers(configured: &[IssuerConfig]) -> Result<Vec<Issuer>, Invali
 }
 
 impl IssuerConfig {
-    /// A key whose value gateways of 0.2.0 reject, if it has one.
-    pub(super) fn key_of_format_3(&self) -> Option<&'static str> {
-        let has_colon = |texts: &[String]| {
-            let mut templates = texts
-                .iter()
-                .filter_map(|text| text.parse::<Template>().ok());
-            templates.any(|template| template.ends_placeholder_at_colon())
-        };
-        let keys = [
-            (
-                "a list in audience",
-                matches!(self.audience, Some(Audiences::Several(_))),
-            ),
-            ("any_audience", self.any_audience),
-            (
-                "a colon after a placeholder",
-                [&self.subscribe, &self.publish, &self.client_events]
-                    .into_iter()
-                    .any(|texts| has_colon(texts)),
-            ),
-        ];
-        keys.into_iter()
-            .find_map(|(key, is_set)| is_set.then_some(key))
-    }
-
     fn issuer(&self) -> Result<Issuer, Invalid> {
         let patterns = |key: &'static str, texts: &[String]| -> Result<Vec<Template>, Invalid> {
             let pattern = |text: &String| {
@@ -231,21 +182,43 @@ pub(super) fn shared(MaskedSecret(secret): &MaskedSecret) -> Result<Key, String>
     }
 }
 
-pub(super) fn audiences<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Audiences>, D::Error> {
-    let text = |value: Value| written::optional(value).map_err(D::Error::custom);
-    match Value::deserialize(from)? {
-        Value::Array(values) => {
-            let values: Option<Vec<String>> =
-                values.into_iter().map(text).collect::<Result<_, _>>()?;
-            let values = values.filter(|values| !values.is_empty());
-            let values = values
-                .ok_or_else(|| D::Error::custom("expected at least one value, and no empty one"))?;
-            Ok(Some(Audiences::Several(values)))
+pub(super) struct OneOrSeveral;
+
+impl Syntax<Option<Audiences>> for OneOrSeveral {
+    fn read<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Audiences>, D::Error> {
+        let text = |value: Value| OptionalText::read(value).map_err(D::Error::custom);
+        match Value::deserialize(from)? {
+            Value::Array(values) => {
+                let values: Option<Vec<String>> =
+                    values.into_iter().map(text).collect::<Result<_, _>>()?;
+                let values = values.filter(|values| !values.is_empty());
+                let values = values.ok_or_else(|| {
+                    D::Error::custom("expected at least one value, and no empty one")
+                })?;
+                Ok(Some(Audiences::Several(values)))
+            }
+            value => Ok(text(value)?.map(Audiences::One)),
         }
-        value => Ok(text(value)?.map(Audiences::One)),
+    }
+
+    fn needed(value: &Option<Audiences>) -> Option<Needed> {
+        matches!(value, Some(Audiences::Several(_))).then_some((Three, "a list in audience"))
     }
 }
 
-fn audience_claim() -> String {
-    "aud".into()
+/// A list of templates for the names of channels.
+struct Patterns;
+
+impl Syntax<Vec<String>> for Patterns {
+    fn read<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
+        List::read(from)
+    }
+
+    fn needed(texts: &Vec<String>) -> Option<Needed> {
+        let mut templates = texts
+            .iter()
+            .filter_map(|text| text.parse::<Template>().ok());
+        let has_colon = templates.any(|template| template.ends_placeholder_at_colon());
+        has_colon.then_some((Three, "a colon after a placeholder"))
+    }
 }

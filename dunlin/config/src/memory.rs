@@ -5,8 +5,6 @@ use std::path::Path;
 use config_core::memory::{self, Limit};
 use gateway::core::memory::Shares;
 use proto_bus::conditions::{self, of_processes::MEMORY_BUDGET_TOO_HIGH};
-use schemars::JsonSchema;
-use serde::Serialize;
 
 use super::file::File;
 
@@ -19,36 +17,35 @@ pub fn read_limit(stated: Option<usize>) -> Option<Limit> {
     memory::limit(stated, proto_bus::system::machine_memory(), read)
 }
 
-/// Settings of servers with channels.
-#[derive(Debug, Clone, Serialize, JsonSchema)]
+/// The memory of a server with channels.
+#[derive(Debug, Clone)]
 pub struct Memory {
     /// 0 means none.
     memory_budget: usize,
-    #[serde(skip)]
     limit: Option<Limit>,
     /// Where the budget comes from, for the log.
-    #[serde(skip)]
     source: &'static str,
 }
 
 impl Memory {
     /// For `dunlin node`.
-    pub(super) fn of_node(file: &File) -> Self {
+    pub(super) fn of_node(file: &mut File) -> Self {
         Self::of(file, memory::node_budget)
     }
 
     /// For the commands that run a gateway too.
-    pub(super) fn of_combined(file: &File) -> Self {
+    pub(super) fn of_combined(file: &mut File) -> Self {
         Self::of(file, memory::combined_budget)
     }
 
-    fn of(file: &File, default: fn(&Limit) -> (usize, &'static str)) -> Self {
+    fn of(file: &mut File, default: fn(&Limit) -> (usize, &'static str)) -> Self {
         let limit = file.memory_limit.clone();
-        let (memory_budget, source) = match (file.memory.memory_budget, &limit) {
+        let (memory_budget, source) = match (file.keys.resources.memory_budget, &limit) {
             (Some(bytes), _) => (bytes, "the setting memory_budget"),
             (None, Some(limit)) => default(limit),
             (None, None) => (0, "the memory limit is unknown"),
         };
+        file.keys.resources.memory_budget = Some(memory_budget);
         Self {
             memory_budget,
             limit,
@@ -137,13 +134,13 @@ mod tests {
         let limits = |text| {
             let clients = Gateway::from_file(&file(text)).unwrap().clients;
             let connections = clients.limits(None).admission.connections_max;
-            (clients.outbox().total_bytes_max / MIB, connections)
+            (clients.outbox.total_bytes_max / MIB, connections)
         };
         assert_eq!(limits(""), (56, 14_336));
         assert_eq!(limits("tls_cert = 'a'\ntls_key = 'b'"), (56, 5_734));
         let set = "outbox_bytes_total_max = '1GiB'\n[limits]\nconnections_max = 50000";
         assert_eq!(limits(set), (1_024, 50_000));
         let combined = Dev::from_file(&file("")).unwrap().clients;
-        assert_eq!(combined.outbox().total_bytes_max / MIB, 24);
+        assert_eq!(combined.outbox.total_bytes_max / MIB, 24);
     }
 }

@@ -1,85 +1,60 @@
-//! Generates the reference page of the configuration from its types.
+//! Generates the reference page of the configuration from the declarations of the keys.
 
 use std::fmt::Write as _;
 
-use schemars::JsonSchema;
-use serde::Serialize;
 use serde_json::Value;
 
 use super::file::File;
-use super::{Dev, Gateway, Node, Single, layout};
+use super::{Dev, Gateway, Node, Single, keys};
+use crate::flags::Config;
+use crate::key::Command::{self, Server};
+use crate::key::Description;
 
-/// Defaults that are described in words: command, key, description.
-const IN_WORDS: [(&str, &str, &str); 16] = [
-    ("server", "acme_directory", "that of Let's Encrypt"),
-    (
-        "dev",
-        "memory_budget",
-        "a third of the memory limit; at most 1GiB without a cgroup limit",
-    ),
-    (
-        "server",
-        "memory_budget",
-        "a third of the memory limit; at most 1GiB without a cgroup limit",
-    ),
-    ("node", "memory_budget", "half of the memory limit"),
-    ("server", "apps", "none"),
-    ("server", "data", "required"),
-    ("server", "limits", "see below"),
-    (
-        "dev",
-        "apps",
-        "id `app-id`, key `app-key`, secret `app-secret`",
-    ),
-    ("gateway", "apps", "none"),
-    (
-        "gateway",
-        "name",
-        "the host's name and the port of `listen`",
-    ),
-    ("dev", "limits", "see below"),
-    ("gateway", "limits", "see below"),
-    ("node", "name", "the host's name"),
-    ("node", "data", "required"),
-    ("node", "certs", "required"),
-    ("node", "quic_advertise", "`quic`"),
-];
-
-/// The keys of a command, with their defaults.
+/// The defaults of a command.
 struct Column {
-    command: &'static str,
-    keys: Value,
+    command: Command,
     defaults: Value,
 }
 
 impl Column {
-    fn of<T: JsonSchema + Serialize>(command: &'static str, example: Result<T, String>) -> Self {
+    fn of<C: Config>(example: Result<C, String>) -> Self {
         let defaults = example.map(|example| serde_json::to_value(example).unwrap_or_default());
         Self {
-            command,
-            keys: schemars::schema_for!(T).to_value()["properties"].take(),
+            command: C::COMMAND,
             defaults: defaults.unwrap_or_default(),
         }
     }
 
-    fn cell(&self, key: &str) -> String {
-        if self.keys.get(key).is_none() {
-            return "–".into();
-        }
-        let in_words = IN_WORDS
-            .iter()
-            .find(|(command, word, _)| (*command, *word) == (self.command, key));
-        match (in_words, &self.defaults[key]) {
-            (Some((_, _, words)), _) => (*words).to_owned(),
-            (None, Value::Null) => "none".to_owned(),
-            (None, value) => format!("`{value}`"),
-        }
+    fn cell(&self, key: &Description) -> String {
+        let words = match (key.name, self.command) {
+            _ if !key.scope.includes(self.command) => "–",
+            ("acme_directory", _) => "that of Let's Encrypt",
+            ("memory_budget", Command::Dev | Server) => {
+                "a third of the memory limit; at most 1GiB without a cgroup limit"
+            }
+            ("memory_budget", _) => "half of the memory limit",
+            ("apps", Command::Dev) => "id `app-id`, key `app-key`, secret `app-secret`",
+            ("apps", _) => "none",
+            ("data" | "certs", _) => "required",
+            ("limits", _) => "see below",
+            ("name", Command::Gateway) => "the host's name and the port of `listen`",
+            ("name", _) => "the host's name",
+            ("quic_advertise", _) => "`quic`",
+            (name, _) => return shown(&self.defaults[name]),
+        };
+        words.to_owned()
+    }
+}
+
+fn shown(default: &Value) -> String {
+    match default {
+        Value::Null => "none".to_owned(),
+        value => format!("`{value}`"),
     }
 }
 
 /// The page.
 pub fn page() -> String {
-    let schema = schemars::schema_for!(File).to_value();
     let mut page = String::from(
         "# Configuration\n\n```sh\n\
          dunlin init                                 # writes dunlin.toml, with a new key and secret\n\
@@ -104,64 +79,43 @@ pub fn page() -> String {
          ## Top level\n\nThe columns `dev`, `server`, `gateway` and `node` contain the default of each command, or – if the command does not use the key.\n",
     );
     let columns = columns();
-    for (heading, names) in layout::subjects() {
-        let _ = writeln!(
-            page,
-            "\n### {heading}\n\n| key | dev | server | gateway | node | meaning |\n|---|---|---|---|---|---|"
+    for subject in keys::top_level() {
+        let heading = subject.heading();
+        let _ = writeln!(page, "\n### {heading}\n");
+        page.push_str(
+            "| key | dev | server | gateway | node | meaning |\n|---|---|---|---|---|---|\n",
         );
-        for (key, property) in names.filter_map(|key| Some((key, schema["properties"].get(key)?))) {
-            let cells = columns
-                .each_ref()
-                .map(|column| column.cell(key))
-                .join(" | ");
-            let _ = writeln!(page, "| `{key}` | {cells} | {} |", meaning(property));
+        for key in subject.in_file() {
+            let cells = Vec::from_iter(columns.iter().map(|column| column.cell(key))).join(" | ");
+            let _ = writeln!(page, "| `{}` | {cells} | {} |", key.name, meaning(key));
         }
     }
-    for table in layout::tables() {
-        let schema = &schema["$defs"][table.definition];
-        let _ = write!(page, "\n## `{}`\n\n{}\n", table.header, meaning(schema));
-        section_table(&mut page, schema, table.keys);
+    for (header, table) in keys::tables() {
+        let _ = write!(page, "\n## `{header}`\n\n{}\n", table.about);
+        page.push_str("\n| key | default | meaning |\n|---|---|---|\n");
+        for key in &table.keys {
+            let default = key.default.as_ref().map_or("required".into(), shown);
+            let _ = writeln!(page, "| `{}` | {default} | {} |", key.name, meaning(key));
+        }
     }
     page
 }
 
 fn columns() -> [Column; 4] {
-    let required = "apps = [{ id = \"a\", key = \"k\", secret = \"s\" }]\nname = \"n\"\ndata = \"d\"\ncerts = \"c\"\n";
-    let file = File::parse(required).unwrap_or_default();
+    let file = File::parse("name = 'n'\ndata = 'd'\ncerts = 'c'").expect("these keys exist");
     [
-        Column::of("dev", Dev::from_file(&file)),
-        Column::of("server", Single::from_file(&file)),
-        Column::of("gateway", Gateway::from_file(&file)),
-        Column::of("node", Node::from_file(&file)),
+        Column::of(Dev::from_file(&file)),
+        Column::of(Single::from_file(&file)),
+        Column::of(Gateway::from_file(&file)),
+        Column::of(Node::from_file(&file)),
     ]
 }
 
-fn meaning(schema: &Value) -> String {
-    let text = schema["description"].as_str().unwrap_or_default();
-    let text = text.replace("\n\n", " ").replace('\n', " ");
+fn meaning(key: &Description) -> String {
+    let text = key.help.replace("\n\n", " ");
     // The page has columns for the defaults.
     match (text.find(" [default: "), text.find(']')) {
         (Some(start), Some(end)) if start < end => text[..start].to_owned() + &text[end + 1..],
         _ => text,
-    }
-}
-
-fn section_table(page: &mut String, schema: &Value, keys: &[&str]) {
-    page.push_str("\n| key | default | meaning |\n|---|---|---|\n");
-    let required = schema["required"].as_array();
-    let is_required = |key: &str| {
-        required
-            .into_iter()
-            .flatten()
-            .any(|name| name.as_str() == Some(key))
-    };
-    for &key in keys {
-        let property = &schema["properties"][key];
-        let default = match &property["default"] {
-            _ if is_required(key) => "required".to_owned(),
-            Value::Null => "none".to_owned(),
-            value => format!("`{value}`"),
-        };
-        let _ = writeln!(page, "| `{key}` | {default} | {} |", meaning(property));
     }
 }

@@ -5,63 +5,19 @@ use std::collections::BTreeMap;
 
 use proto_bus::conditions;
 use proto_bus::conditions::of_processes::{CONFIG_REJECTED, RESTART_NEEDED};
-use serde::Serialize;
 use serde_json::Value;
 
 use super::app::AppConfig;
 use super::flags::{Config, Flags};
 use super::indirect::{self, FileWatcher};
-use super::{Clients, Dev, Gateway, Node, Single};
+use super::{Clients, Dev, Gateway, Single};
 use crate::exit::{Exit, Failure};
 
 /// Apps apply at once, and a running member has found its cluster already.
 const NEED_NO_RESTART: [&str; 3] = ["apps", "join", "bootstrap_expect"];
 
-/// The configuration of a running process.
-pub trait ServerConfig: Config + Clone + Serialize + Send + Sync + 'static {
-    /// Combines and checks the file, the environment and the flags.
-    fn read(flags: &Flags<Self>) -> Result<Self, Failure>;
-
-    /// The value of `bus` with its passwords.
-    fn bus(&self) -> Option<&str> {
-        None
-    }
-}
-
-impl ServerConfig for Dev {
-    fn read(flags: &Flags<Self>) -> Result<Self, Failure> {
-        Self::resolve(flags)
-    }
-}
-
-impl ServerConfig for Single {
-    fn read(flags: &Flags<Self>) -> Result<Self, Failure> {
-        Self::resolve(flags)
-    }
-}
-
-impl ServerConfig for Gateway {
-    fn read(flags: &Flags<Self>) -> Result<Self, Failure> {
-        Self::resolve(flags)
-    }
-
-    fn bus(&self) -> Option<&str> {
-        Some(self.bus.urls())
-    }
-}
-
-impl ServerConfig for Node {
-    fn read(flags: &Flags<Self>) -> Result<Self, Failure> {
-        Self::resolve(flags)
-    }
-
-    fn bus(&self) -> Option<&str> {
-        Some(self.bus.urls())
-    }
-}
-
 /// The configuration of a process with apps.
-pub trait AppsConfig: ServerConfig {
+pub trait AppsConfig: Config {
     /// The settings with the apps.
     fn clients(&self) -> &Clients;
 }
@@ -98,13 +54,13 @@ pub struct Source<C> {
 /// The settings that need a restart, by name. They contain passwords, so only the names are logged.
 type Settings = BTreeMap<String, Value>;
 
-impl<C: ServerConfig> Source<C> {
+impl<C: Config> Source<C> {
     /// Reads the configuration for the first time.
     pub fn open(flags: &Flags<C>) -> Result<(C, Self), Failure> {
         let file = flags
-            .file()?
+            .file()
             .map(|file| FileWatcher::new(&file, indirect::files));
-        let config = C::read(flags)?;
+        let config = C::resolve(flags)?;
         let source = Self {
             flags: flags.clone(),
             file,
@@ -137,7 +93,7 @@ impl<C: ServerConfig> Source<C> {
             Some(file) => file.changed().await,
             None => std::future::pending().await,
         }
-        let read = C::read(&self.flags).and_then(|config| Ok((settings(&config)?, config)));
+        let read = C::resolve(&self.flags).and_then(|config| Ok((settings(&config)?, config)));
         match read {
             Ok((settings, config)) => {
                 tracing::info!("the configuration file has changed");
@@ -162,7 +118,7 @@ impl<C: ServerConfig> Source<C> {
 }
 
 /// The settings of a configuration. Those in `[limits]` have names of their own.
-fn settings<C: ServerConfig>(config: &C) -> Result<Settings, Failure> {
+fn settings<C: Config>(config: &C) -> Result<Settings, Failure> {
     let all = serde_json::to_value(config).map_err(|error| Exit::Software.with(error))?;
     let mut settings = Settings::new();
     let Value::Object(all) = all else {
@@ -202,6 +158,7 @@ fn differing(one: &Settings, other: &Settings) -> Vec<String> {
 mod tests {
     use super::super::file::File;
     use super::*;
+    use crate::Node;
 
     #[test]
     fn another_list_of_nodes_needs_no_restart() {

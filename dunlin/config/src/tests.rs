@@ -1,7 +1,14 @@
+use std::time::Duration;
+
+use clap::{Args, Command, FromArgMatches};
 use proto::namespace::{HistoryLimits, Presence, Standby};
 
 use super::*;
-use clap::{Args, Command, FromArgMatches};
+use crate::address::TrustedProxies;
+use crate::file::File;
+use crate::flags::{Config, Flags};
+use crate::open_files::FileQuota;
+use crate::values::LogFormat;
 
 fn problem(text: &str) -> (Option<usize>, String) {
     let file::Problem { line, message } = File::parse(text).expect_err("refused");
@@ -139,9 +146,9 @@ fn tls_needs_certificate_and_key() {
     let dev = |text: &str| Dev::from_file(&File::parse(text).expect("a file"));
     let both = "tls_cert = \"a.crt\"\ntls_key = \"a.key\"\n";
     let clients = dev(both).unwrap().clients;
-    assert_eq!((clients.tls().is_some(), clients.scheme()), (true, "https"));
+    assert_eq!((clients.tls.is_some(), clients.scheme()), (true, "https"));
     let plain = dev("").unwrap().clients;
-    assert_eq!((plain.tls().is_some(), plain.scheme()), (false, "http"));
+    assert_eq!((plain.tls.is_some(), plain.scheme()), (false, "http"));
     for clients in [&plain, &clients] {
         let limits = clients.limits(Some(3_000)).admission;
         let others = FileQuota::RESERVED_FILES + FileQuota::of(3_000).requests;
@@ -296,7 +303,7 @@ fn secrets_appear_in_no_message_and_no_printout() {
         printed.contains("secret = \"***\"") && printed.contains("bus = \"nats://***@a,nats://b\""),
         "{printed}"
     );
-    assert_eq!(config.bus.bus.expose(), "nats://u:hunter2@a,nats://b");
+    assert_eq!(config.bus.servers.expose(), "nats://u:hunter2@a,nats://b");
 }
 
 /// A number can be in quotes, a text can be a number, and values can have units and white
@@ -314,22 +321,25 @@ fn values_are_read_as_people_write_them() {
     let file = File::parse(text).unwrap_or_else(|problem| panic!("{problem:?}"));
     let gateway = Gateway::from_file(&file).unwrap();
     assert_eq!(gateway.name.as_str(), "7");
-    assert_eq!(gateway.bus.bus.expose(), "nats://a,nats://b");
+    assert_eq!(gateway.bus.servers.expose(), "nats://a,nats://b");
     assert_eq!(gateway.server.admin, "127.0.0.1:9602".parse().unwrap());
-    assert_eq!(gateway.server.admin_token_file, None);
-    assert_eq!(gateway.server.log, LogFormat::Json);
+    assert_eq!(gateway.server.operations.admin_token_file, None);
+    assert_eq!(gateway.server.operations.log, LogFormat::Json);
     let clients = &gateway.clients;
     assert_eq!((clients.listen.port(), clients.workers), (1, 2));
     assert_eq!(
-        (clients.activity_timeout_s, clients.outbox_age_max_s),
+        (
+            clients.connections.activity_timeout_s,
+            clients.outbox.age_max.as_secs()
+        ),
         (120, 30)
     );
-    assert_eq!(clients.outbox_bytes_max, 131_072);
-    assert_eq!(clients.tls_cert, Some("a.crt".into()));
-    assert_eq!(clients.trusted_proxies.as_ref().unwrap().0.len(), 2);
+    assert_eq!(clients.outbox.bytes_max, 131_072);
+    assert_eq!(file.keys.tls.tls_cert, Some("a.crt".into()));
+    assert_eq!(clients.proxies.as_ref().unwrap().0.len(), 2);
     assert_eq!(
-        (file.node.witness, file.node.join[0].0.len()),
-        (Some(true), 2)
+        (file.keys.cluster.witness, file.keys.cluster.join.len()),
+        (true, 2)
     );
     let [first, second] = &clients.apps[..] else {
         panic!("two apps")
@@ -352,8 +362,8 @@ fn whole_numbers_may_have_a_decimal_point() {
     let file = File::parse(&text).unwrap_or_else(|problem| panic!("{problem:?}"));
     let gateway = Gateway::from_file(&file).unwrap();
     let clients = &gateway.clients;
-    assert_eq!((clients.workers, gateway.drain_per_s), (3, 2_000));
-    assert_eq!(clients.outbox_bytes_total_max, 268_435_456);
+    assert_eq!((clients.workers, gateway.stopping.drain_per_s), (3, 2_000));
+    assert_eq!(clients.outbox.total_bytes_max, 268_435_456);
     assert_eq!(clients.apps[0].connections_max, 10_000);
     assert_eq!(clients.limits.messages_per_s, 30);
     assert_eq!(file.sections.namespaces[0].history_age_s, 60);
@@ -417,7 +427,13 @@ fn flags_overrule_the_file_and_replace_its_apps() {
     let node = Node::resolve(&flags(&of_node.concat()));
     std::fs::remove_file(file).unwrap();
     let gateway = gateway.unwrap();
-    assert_eq!((gateway.drain_window_s, gateway.drain_per_s), (10, 7));
+    assert_eq!(
+        (
+            gateway.stopping.drain_window_s,
+            gateway.stopping.drain_per_s
+        ),
+        (10, 7)
+    );
     for clients in [dev.unwrap().clients, gateway.clients] {
         assert_eq!(clients.listen.port(), 3);
         assert_eq!(clients.apps.len(), 1);
@@ -426,9 +442,9 @@ fn flags_overrule_the_file_and_replace_its_apps() {
     let node = node.unwrap();
     assert_eq!(node.server.admin.port(), 2);
     assert_eq!(node.bus.cluster.as_str(), "c");
-    assert_eq!(node.bus.bus.expose(), "nats://b");
-    assert_eq!(node.join, ["b:2".parse().unwrap()]);
-    assert!(!node.witness);
+    assert_eq!(node.bus.servers.expose(), "nats://b");
+    assert_eq!(node.cluster.join, ["b:2".parse().unwrap()]);
+    assert!(!node.cluster.witness);
 }
 
 #[test]
@@ -456,19 +472,22 @@ fn each_command_has_its_own_defaults() {
     let gateway = Gateway::from_file(&file).unwrap();
     assert_eq!(gateway.clients.listen, "0.0.0.0:6001".parse().unwrap());
     assert_eq!(gateway.server.admin, "127.0.0.1:9601".parse().unwrap());
-    assert_eq!(gateway.bus.bus.expose(), "nats://127.0.0.1:4222");
+    assert_eq!(gateway.bus.servers.expose(), "nats://127.0.0.1:4222");
     assert_eq!(gateway.bus.cluster.as_str(), "dunlin");
     assert_eq!(gateway.name.as_str(), "n");
     let node = Node::from_file(&file).unwrap();
     assert_eq!(node.server.admin, "127.0.0.1:9611".parse().unwrap());
-    assert_eq!(node.quic, "127.0.0.1:7601".parse().unwrap());
+    assert_eq!(node.cluster.quic, "127.0.0.1:7601".parse().unwrap());
     assert_eq!(
-        node.quic_advertise.unwrap().to_string(),
+        node.cluster.quic_advertise.unwrap().to_string(),
         "127.0.0.1:7601",
         "as quic"
     );
-    assert_eq!((node.zone.as_str(), node.witness), ("", false));
-    assert_eq!(node.drain_timeout_s, 20);
+    assert_eq!(
+        (node.cluster.zone.as_str(), node.cluster.witness),
+        ("", false)
+    );
+    assert_eq!(node.stopping.drain_timeout_s, 20);
 }
 
 #[test]
@@ -505,9 +524,12 @@ fn advertised_address_is_reachable() {
     assert!(node("quic = \"[::]:0\"").is_err());
     assert!(node("quic_advertise = \"0.0.0.0:7601\"").is_err());
     let named = node("quic = \"0.0.0.0:7601\"\nquic_advertise = \"n.example:1\"").unwrap();
-    assert_eq!(named.quic_advertise.unwrap().to_string(), "n.example:1");
+    assert_eq!(
+        named.cluster.quic_advertise.unwrap().to_string(),
+        "n.example:1"
+    );
     let bound = node("quic = \"127.0.0.1:0\"").unwrap();
-    assert_eq!(bound.quic_advertise, None, "known when it is bound");
+    assert_eq!(bound.cluster.quic_advertise, None, "known when it is bound");
 }
 
 /// Reading the output of `dunlin config` gives the same configuration, except for masked
@@ -543,8 +565,7 @@ fn printouts_are_configuration_files() {
 #[test]
 fn every_key_is_explained_and_used() {
     let page = reference::page();
-    let keys = schemars::schema_for!(File).to_value();
-    for key in keys["properties"].as_object().expect("keys").keys() {
+    for key in advice::top_level_keys() {
         let start = format!("| `{key}` | ");
         let row = page.lines().find(|line| line.starts_with(&start));
         let cells: Vec<&str> = row
@@ -560,7 +581,7 @@ fn every_key_is_explained_and_used() {
         {
             assert_eq!(
                 has_flag(command, key),
-                *cell != "–" && !["limits", "namespaces"].contains(&key.as_str()),
+                *cell != "–" && !["limits", "namespaces"].contains(&key),
                 "{command}: {key}"
             );
         }
@@ -620,10 +641,60 @@ fn namespaces_have_the_documented_defaults() {
 fn total_outbox_limit_is_at_least_that_of_one_client() {
     let outbox = |text: &str| {
         let dev = Dev::from_file(&File::parse(text).expect("a file"));
-        dev.map(|dev| dev.clients.outbox().total_bytes_max)
+        dev.map(|dev| dev.clients.outbox.total_bytes_max)
     };
     assert_eq!(outbox(""), Ok(256 * 1_024 * 1_024));
     assert_eq!(outbox("outbox_bytes_max = 300000000"), Ok(300_000_000));
     let refused = outbox("outbox_bytes_total_max = 100000").unwrap_err();
     assert!(refused.contains("1048576"), "{refused}");
+}
+
+#[test]
+fn a_flag_outside_its_range_keeps_its_exit_code() {
+    for flag in [
+        "--workers=65",
+        "--activity-timeout-s=0",
+        "--outbox-age-max-s=0",
+    ] {
+        let command = Flags::<Gateway>::augment_args(Command::new("dunlin").no_binary_name(true));
+        assert!(command.try_get_matches_from([flag]).is_err(), "{flag}");
+    }
+    for flag in [
+        "--drain-per-s=0",
+        "--http-idle-timeout-s=0",
+        "--send-buffer-bytes=1",
+    ] {
+        let failure = Gateway::resolve(&flags(&[flag])).unwrap_err();
+        assert_eq!(failure.exit, Exit::Config, "{flag}");
+    }
+}
+
+#[test]
+fn a_stored_app_needs_the_format_of_its_latest_key() {
+    let needed = |keys: &str| {
+        let file = File::parse(&format!("{APP}{keys}")).expect(keys);
+        let (format, key) = file.sections.apps[0].needed_format()?;
+        Some((format as u8, key))
+    };
+    let issuer = "[[apps.issuers]]\nissuer = 'i'\nsecret = 's'\n";
+    let proxy = "[apps.centrifuge.proxies.p]\nurl = 'http://a'\n";
+    assert_eq!(
+        needed("connections_max = 1\nmembers_are_users = false"),
+        None
+    );
+    for (keys, format, key) in [
+        (issuer, 2, "issuers"),
+        (
+            &format!("{issuer}audience = ['a']"),
+            3,
+            "a list in audience",
+        ),
+        (proxy, 2, "centrifuge"),
+        (&format!("{proxy}direct = true"), 3, "direct"),
+        ("centrifuge = false", 3, "a boolean in centrifuge"),
+        ("bare_paths = false", 3, "bare_paths"),
+        ("revocable_for_s = 1\nlisted_max = 0", 4, "listed_max"),
+    ] {
+        assert_eq!(needed(keys), Some((format, key)), "{keys}");
+    }
 }

@@ -65,21 +65,6 @@ pub fn word<T: ValueEnum + Clone + Send + Sync + 'static>() -> impl TypedValuePa
     CleaningParser(EnumValueParser::<T>::new())
 }
 
-/// A list, separated by commas, spaces or line ends.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct List<T>(pub Vec<T>);
-
-impl<T: FromStr> FromStr for List<T> {
-    type Err = T::Err;
-
-    fn from_str(text: &str) -> Result<Self, T::Err> {
-        items(text)
-            .map(str::parse)
-            .collect::<Result<_, _>>()
-            .map(Self)
-    }
-}
-
 /// Parses a value, and checks its range.
 pub fn within<N>(
     read: fn(&str) -> Result<N, String>,
@@ -98,18 +83,7 @@ where
 }
 
 /// The log format.
-#[derive(
-    Debug,
-    Clone,
-    Copy,
-    PartialEq,
-    Eq,
-    Default,
-    ValueEnum,
-    Serialize,
-    Deserialize,
-    schemars::JsonSchema,
-)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LogFormat {
     /// Lines of text for people.
@@ -131,8 +105,7 @@ mod tests {
         for text in ["\"a\" \"b\"", "\"", "a\"", "'a\""] {
             assert_eq!(clean(text), text);
         }
-        let list: List<u8> = " 1, 2\n3,\n\n4 ".parse().unwrap();
-        assert_eq!(list.0, [1, 2, 3, 4]);
+        assert!(items(" 1, 2\n3,\n\n4 ").eq(["1", "2", "3", "4"]));
     }
 
     #[test]

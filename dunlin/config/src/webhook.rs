@@ -8,12 +8,11 @@ use hyper::header::{HeaderName, HeaderValue};
 use node::core::webhooks::endpoints::pattern;
 use proto::app::Secret;
 use proto::webhook::{Endpoint, HiddenText, Kind, masking};
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize, Serializer};
+use serde::{Serialize, Serializer};
 use url::{Position, Url};
 
 use super::app::MaskedSecret;
-use super::written;
+use crate::key::prelude::*;
 
 /// Headers that receivers need exactly as Dunlin sets them.
 const OWN_HEADERS: [&str; 5] = [
@@ -24,47 +23,44 @@ const OWN_HEADERS: [&str; 5] = [
     "x-pusher-signature",
 ];
 
-/// An endpoint that receives webhooks of an app. An event is sent if it passes all filters.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct WebhookConfig {
-    /// Address of the receiver, with `http://` or `https://`. It may contain `USER:PASSWORD@`.
-    #[serde(deserialize_with = "written::text")]
-    #[schemars(with = "String")]
-    url: SecretUrl,
-    /// Name in metrics and lists of jobs; by default the host and path of `url`, with what looks like a secret masked. Waiting jobs belong to the name.
-    #[serde(deserialize_with = "written::text", default)]
-    name: String,
-    /// The events to send.
-    #[serde(deserialize_with = "written::list", default = "all_events")]
-    #[schemars(with = "Vec<String>")]
-    pub(super) events: Vec<Kind>,
-    /// Only channels whose whole name begins with this text.
-    #[serde(deserialize_with = "written::text", default)]
-    channel_prefix: String,
-    /// Only channels whose name ends with this text.
-    #[serde(deserialize_with = "written::text", default)]
-    channel_suffix: String,
-    /// Only channels whose name contains a match of this regular expression.
-    #[serde(deserialize_with = "written::text", default)]
-    channel_pattern: String,
-    /// Maximum events in a request, 1 to 1000. Set 1 for a receiver that reads only the first event.
-    #[serde(deserialize_with = "written::count", default = "number::<20>")]
-    batch_events_max: u32,
-    /// Milliseconds for which an event waits for others, 0 to 10000.
-    #[serde(deserialize_with = "written::count", default = "number::<50>")]
-    batch_ms: u32,
-    /// Seconds in which the receiver must answer, 1 to 120.
-    #[serde(deserialize_with = "written::seconds", default = "number::<4>")]
-    timeout_s: u32,
-    /// Seconds after which an event is given up if requests keep failing.
-    #[serde(deserialize_with = "written::seconds", default = "number::<86_400>")]
-    retry_for_s: u32,
-    /// Further headers, such as `{ Authorization = "Bearer …" }`.
-    #[serde(default)]
-    #[schemars(with = "BTreeMap<String, String>")]
-    headers: BTreeMap<String, MaskedSecret>,
-}
+table!(
+    /// An endpoint that receives webhooks of an app. An event is sent if it passes all filters.
+    pub(crate) struct WebhookConfig {
+        /// Address of the receiver, with `http://` or `https://`. It may contain `USER:PASSWORD@`.
+        #[key(Since(One), Text)]
+        url: SecretUrl,
+        /// Name in metrics and lists of jobs; by default the host and path of `url`, with what looks like a secret masked. Waiting jobs belong to the name.
+        #[key(Since(One), Text, default = String::new())]
+        name: String,
+        /// The events to send.
+        #[key(Since(One), List, default = Kind::ALL.into())]
+        pub(super) events: Vec<Kind>,
+        /// Only channels whose whole name begins with this text.
+        #[key(Since(One), Text, default = String::new())]
+        channel_prefix: String,
+        /// Only channels whose name ends with this text.
+        #[key(Since(One), Text, default = String::new())]
+        channel_suffix: String,
+        /// Only channels whose name contains a match of this regular expression.
+        #[key(Since(One), Text, default = String::new())]
+        channel_pattern: String,
+        /// Maximum events in a request, {range}. Set 1 for a receiver that reads only the first event.
+        #[key(Since(One), Count, range = 1..=1_000, default = 20)]
+        batch_events_max: u32,
+        /// Milliseconds for which an event waits for others, {range}.
+        #[key(Since(One), Count, range = 0..=10_000, default = 50)]
+        batch_ms: u32,
+        /// Seconds in which the receiver must answer, {range}.
+        #[key(Since(One), Seconds, range = 1..=120, default = 4)]
+        timeout_s: u32,
+        /// Seconds after which an event is given up if requests keep failing.
+        #[key(Since(One), Seconds, default = 86_400)]
+        retry_for_s: u32,
+        /// Further headers, such as `{ Authorization = "Bearer …" }`.
+        #[key(Since(One), Plain, default = BTreeMap::new())]
+        headers: BTreeMap<String, MaskedSecret>,
+    }
+);
 
 /// A URL that is printed without its credentials, its query, and secrets in an HTTP path.
 #[derive(Clone, PartialEq)]
@@ -112,13 +108,6 @@ impl WebhookConfig {
                 pattern(&self.channel_pattern).is_ok(),
                 "a regular expression, such as ^private-user\\.[0-9]+$",
             ),
-            (
-                "batch_events_max",
-                (1..=1_000).contains(&self.batch_events_max),
-                "1 to 1000",
-            ),
-            ("batch_ms", self.batch_ms <= 10_000, "0 to 10000"),
-            ("timeout_s", (1..=120).contains(&self.timeout_s), "1 to 120"),
             (
                 "headers",
                 self.headers.iter().all(is_header),
@@ -176,12 +165,4 @@ impl WebhookConfig {
             retry_for_s: self.retry_for_s,
         }
     }
-}
-
-fn all_events() -> Vec<Kind> {
-    Kind::ALL.into()
-}
-
-pub(super) fn number<const N: u32>() -> u32 {
-    N
 }

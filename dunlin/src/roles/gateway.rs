@@ -65,7 +65,8 @@ pub(crate) async fn start<C: AppsConfig>(
     shutdown: watch::Receiver<bool>,
 ) -> Result<RunningGateway, Failure> {
     let (name, bus) = (options.gateway.id.clone(), Arc::clone(&host.relay.bus));
-    let (limits, outbox) = (clients.limits(open_files::raise_limit()), clients.outbox());
+    let limits = clients.limits(open_files::raise_limit());
+    let outbox = clients.outbox.clone();
     log_limits(&limits, &outbox);
     let unused = dunlin_config::environment::platform_port();
     if let Some(port) = unused.filter(|port| *port != clients.listen.port()) {
@@ -84,11 +85,11 @@ pub(crate) async fn start<C: AppsConfig>(
         api_listen: clients.api_listen,
         apps: apps.clone(),
         workers: clients.workers(),
-        activity_timeout: clients.activity_timeout(),
-        http_idle_timeout: clients.http_idle_timeout(),
-        tls: clients.tls(),
-        http2: clients.http2(),
-        compression: clients.compression,
+        activity_timeout: clients.connections.activity_timeout(),
+        http_idle_timeout: clients.connections.http_idle_timeout(),
+        tls: clients.tls.clone(),
+        http2: clients.connections.http2(),
+        compression: clients.connections.compression,
         limits,
         outbox,
         namespaces: options.namespaces,

@@ -37,7 +37,7 @@ impl PreparedNode {
         let feed = mastodon::feed(host)?;
         let metrics = Metrics::register(&host.registries.node, host.relay.bus.name());
         let metrics = metrics.map_err(bug)?;
-        if host.server.metrics_sum_shards {
+        if host.server.operations.metrics_sum_shards {
             metrics.shards.sum();
         }
         Ok(Self {

@@ -1,120 +1,101 @@
 //! The options of Centrifuge channels. They have the names that Centrifugo uses.
 
 use proto::app::centrifuge::{NamePattern, Options, Right};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{Invalid, Proxies};
-use crate::app::yes;
-use crate::written;
+use crate::key::prelude::*;
 
-/// The options of the channels `NAME:…` and `$NAME:…`. The size of their history is in `[[namespaces]]`.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct CentrifugeNamespace {
-    /// The name. Empty: the channels without a namespace. `*`: all that no other entry names.
-    #[serde(deserialize_with = "written::text", default)]
-    pub(super) name: String,
-    /// Whether each subscription is a member, which `presence` lists.
-    #[serde(deserialize_with = "written::boolean", default)]
-    presence: bool,
-    /// Whether subscribers can get joins and leaves.
-    #[serde(deserialize_with = "written::boolean", default)]
-    join_leave: bool,
-    /// Whether all subscribers get them without asking.
-    #[serde(deserialize_with = "written::boolean", default)]
-    force_push_join_leave: bool,
-    /// Whether all subscriptions get their position.
-    #[serde(deserialize_with = "written::boolean", default)]
-    force_positioning: bool,
-    /// Whether clients may ask for their position.
-    #[serde(deserialize_with = "written::boolean", default)]
-    allow_positioning: bool,
-    /// Whether clients may ask for recovery.
-    #[serde(deserialize_with = "written::boolean", default)]
-    allow_recovery: bool,
-    /// In cache mode, whether each subscription gets the latest publication.
-    #[serde(deserialize_with = "written::boolean", default)]
-    auto_cache_recover: bool,
-    /// Whether users may subscribe without a token.
-    #[serde(deserialize_with = "written::boolean", default)]
-    allow_subscribe_for_client: bool,
-    /// Whether that also holds for anonymous clients, and for unsigned clients of other protocols.
-    #[serde(deserialize_with = "written::boolean", default)]
-    allow_subscribe_for_anonymous: bool,
-    /// Whether `name#1,2` is open to the users 1 and 2.
-    #[serde(deserialize_with = "written::boolean", default)]
-    allow_user_limited_channels: bool,
-    /// Whether subscribers may filter by tags.
-    #[serde(deserialize_with = "written::boolean", default)]
-    allow_tags_filter: bool,
-    /// Whether all subscriptions recover what they have missed, if the channel has a history.
-    #[serde(deserialize_with = "written::boolean", default = "yes")]
-    force_recovery: bool,
-    /// What they recover: all publications (`stream`), or the latest (`cache`).
-    #[serde(deserialize_with = "written::word", default)]
-    force_recovery_mode: RecoveryMode,
-    /// Whether users may publish.
-    #[serde(deserialize_with = "written::boolean", default)]
-    allow_publish_for_client: bool,
-    /// Whether subscribers may publish.
-    #[serde(deserialize_with = "written::boolean", default)]
-    allow_publish_for_subscriber: bool,
-    /// Whether these two also let anonymous clients publish.
-    #[serde(deserialize_with = "written::boolean", default)]
-    allow_publish_for_anonymous: bool,
-    /// Whether users may read the history.
-    #[serde(deserialize_with = "written::boolean", default)]
-    allow_history_for_client: bool,
-    /// Whether subscribers may read the history.
-    #[serde(deserialize_with = "written::boolean", default)]
-    allow_history_for_subscriber: bool,
-    /// Whether these two also let anonymous clients read the history.
-    #[serde(deserialize_with = "written::boolean", default)]
-    allow_history_for_anonymous: bool,
-    /// Whether users may read the members.
-    #[serde(deserialize_with = "written::boolean", default)]
-    allow_presence_for_client: bool,
-    /// Whether subscribers may read the members.
-    #[serde(deserialize_with = "written::boolean", default)]
-    allow_presence_for_subscriber: bool,
-    /// Whether these two also let anonymous clients read the members.
-    #[serde(deserialize_with = "written::boolean", default)]
-    allow_presence_for_anonymous: bool,
-    /// A regular expression for the rest of the names that clients use.
-    #[serde(
-        deserialize_with = "written::optional",
-        default,
-        skip_serializing_if = "Option::is_none"
-    )]
-    channel_regex: Option<String>,
-    /// Name of the proxy that decides about subscriptions without a token.
-    #[serde(
-        deserialize_with = "written::optional",
-        default,
-        skip_serializing_if = "Option::is_none"
-    )]
-    subscribe_proxy: Option<String>,
-    /// Name of the proxy that decides about publications of clients.
-    #[serde(
-        deserialize_with = "written::optional",
-        default,
-        skip_serializing_if = "Option::is_none"
-    )]
-    publish_proxy: Option<String>,
-    /// Name of the proxy that extends subscriptions when they expire.
-    #[serde(
-        deserialize_with = "written::optional",
-        default,
-        skip_serializing_if = "Option::is_none"
-    )]
-    sub_refresh_proxy: Option<String>,
-}
+table!(
+    /// The options of the channels `NAME:…` and `$NAME:…`. The size of their history is in `[[namespaces]]`.
+    pub(crate) struct CentrifugeNamespace {
+        /// The name. Empty: the channels without a namespace. `*`: all that no other entry names.
+        #[key(Since(Two), Text, default = String::new())]
+        pub(super) name: String,
+        /// Whether each subscription is a member, which `presence` lists.
+        #[key(Since(Two), Boolean, default = false)]
+        presence: bool,
+        /// Whether subscribers can get joins and leaves.
+        #[key(Since(Two), Boolean, default = false)]
+        join_leave: bool,
+        /// Whether all subscribers get them without asking.
+        #[key(Since(Two), Boolean, default = false)]
+        force_push_join_leave: bool,
+        /// Whether all subscriptions get their position.
+        #[key(Since(Two), Boolean, default = false)]
+        force_positioning: bool,
+        /// Whether clients may ask for their position.
+        #[key(Since(Two), Boolean, default = false)]
+        allow_positioning: bool,
+        /// Whether clients may ask for recovery.
+        #[key(Since(Two), Boolean, default = false)]
+        allow_recovery: bool,
+        /// In cache mode, whether each subscription gets the latest publication.
+        #[key(Since(Two), Boolean, default = false)]
+        auto_cache_recover: bool,
+        /// Whether users may subscribe without a token.
+        #[key(Since(Two), Boolean, default = false)]
+        allow_subscribe_for_client: bool,
+        /// Whether that also holds for anonymous clients, and for unsigned clients of other protocols.
+        #[key(Since(Two), Boolean, default = false)]
+        allow_subscribe_for_anonymous: bool,
+        /// Whether `name#1,2` is open to the users 1 and 2.
+        #[key(Since(Two), Boolean, default = false)]
+        allow_user_limited_channels: bool,
+        /// Whether subscribers may filter by tags.
+        #[key(Since(Two), Boolean, default = false)]
+        allow_tags_filter: bool,
+        /// Whether all subscriptions recover what they have missed, if the channel has a history.
+        #[key(Since(Two), Boolean, default = true)]
+        force_recovery: bool,
+        /// What they recover: all publications (`stream`), or the latest (`cache`).
+        #[key(Since(Two), Word, default = RecoveryMode::Stream)]
+        force_recovery_mode: RecoveryMode,
+        /// Whether users may publish.
+        #[key(Since(Two), Boolean, default = false)]
+        allow_publish_for_client: bool,
+        /// Whether subscribers may publish.
+        #[key(Since(Two), Boolean, default = false)]
+        allow_publish_for_subscriber: bool,
+        /// Whether these two also let anonymous clients publish.
+        #[key(Since(Two), Boolean, default = false)]
+        allow_publish_for_anonymous: bool,
+        /// Whether users may read the history.
+        #[key(Since(Two), Boolean, default = false)]
+        allow_history_for_client: bool,
+        /// Whether subscribers may read the history.
+        #[key(Since(Two), Boolean, default = false)]
+        allow_history_for_subscriber: bool,
+        /// Whether these two also let anonymous clients read the history.
+        #[key(Since(Two), Boolean, default = false)]
+        allow_history_for_anonymous: bool,
+        /// Whether users may read the members.
+        #[key(Since(Two), Boolean, default = false)]
+        allow_presence_for_client: bool,
+        /// Whether subscribers may read the members.
+        #[key(Since(Two), Boolean, default = false)]
+        allow_presence_for_subscriber: bool,
+        /// Whether these two also let anonymous clients read the members.
+        #[key(Since(Two), Boolean, default = false)]
+        allow_presence_for_anonymous: bool,
+        /// A regular expression for the rest of the names that clients use.
+        #[key(Since(Two), OptionalText, default = None)]
+        channel_regex: Option<String>,
+        /// Name of the proxy that decides about subscriptions without a token.
+        #[key(Since(Two), OptionalText, default = None)]
+        subscribe_proxy: Option<String>,
+        /// Name of the proxy that decides about publications of clients.
+        #[key(Since(Two), OptionalText, default = None)]
+        publish_proxy: Option<String>,
+        /// Name of the proxy that extends subscriptions when they expire.
+        #[key(Since(Two), OptionalText, default = None)]
+        sub_refresh_proxy: Option<String>,
+    }
+);
 
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum RecoveryMode {
-    #[default]
     Stream,
     Cache,
 }

@@ -7,57 +7,48 @@ use gateway::core::protocol::centrifuge::questions::parse_proxy_answer;
 use hyper::header::{HeaderName, HeaderValue};
 use proto::app::Secret;
 use proto::app::centrifuge::{OWN_HEADERS, Proxy};
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::Invalid;
 use crate::app::MaskedSecret;
-use crate::webhook::{SecretUrl, number};
-use crate::written;
+use crate::key::prelude::*;
+use crate::webhook::SecretUrl;
 
-/// An endpoint of the backend that the gateway asks.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct CentrifugeProxy {
-    /// Its address, with `http://` or `https://`.
-    #[serde(deserialize_with = "written::text")]
-    #[schemars(with = "String")]
-    url: SecretUrl,
-    /// Milliseconds in which it must answer, 1 to 60000.
-    #[serde(deserialize_with = "written::count", default = "number::<1000>")]
-    timeout_ms: u32,
-    /// The headers of the client's request that it gets, such as `Cookie`.
-    #[serde(deserialize_with = "written::list", default)]
-    http_headers: Vec<String>,
-    /// The headers of the `connect` command that it gets. Clients choose their values.
-    #[serde(deserialize_with = "written::list", default)]
-    emulated_headers: Vec<String>,
-    /// Further headers.
-    #[serde(default)]
-    #[schemars(with = "BTreeMap<String, String>")]
-    static_headers: BTreeMap<String, MaskedSecret>,
-    /// Whether it gets `b64data` in place of `data`.
-    #[serde(deserialize_with = "written::boolean", default)]
-    binary_encoding: bool,
-    /// Whether it gets the `meta` of the connection.
-    #[serde(deserialize_with = "written::boolean", default)]
-    include_connection_meta: bool,
-    /// Whether requests ignore `HTTP_PROXY`, `HTTPS_PROXY` and `ALL_PROXY`, as those to a loopback address always do.
-    #[serde(
-        deserialize_with = "written::boolean",
-        default,
-        skip_serializing_if = "std::ops::Not::not"
-    )]
-    pub(super) direct: bool,
-    /// Maximum requests under way at each gateway. As many again wait; further ones get a temporary error.
-    #[serde(deserialize_with = "written::count", default = "number::<256>")]
-    requests_max: u32,
-    /// The answer that a status stands for, such as `{ 403 = { error = { code = 103, message = "no" } } }`, or one with `disconnect`.
-    #[serde(default)]
-    #[schemars(with = "BTreeMap<String, String>")]
-    statuses: BTreeMap<String, Value>,
-}
+table!(
+    /// An endpoint of the backend that the gateway asks.
+    pub(crate) struct CentrifugeProxy {
+        /// Its address, with `http://` or `https://`.
+        #[key(Since(Two), Text)]
+        url: SecretUrl,
+        /// Milliseconds in which it must answer, {range}.
+        #[key(Since(Two), Count, range = 1..=60_000, default = 1_000)]
+        timeout_ms: u32,
+        /// The headers of the client's request that it gets, such as `Cookie`.
+        #[key(Since(Two), List, default = Vec::new())]
+        http_headers: Vec<String>,
+        /// The headers of the `connect` command that it gets. Clients choose their values.
+        #[key(Since(Two), List, default = Vec::new())]
+        emulated_headers: Vec<String>,
+        /// Further headers.
+        #[key(Since(Two), Plain, default = BTreeMap::new())]
+        static_headers: BTreeMap<String, MaskedSecret>,
+        /// Whether it gets `b64data` in place of `data`.
+        #[key(Since(Two), Boolean, default = false)]
+        binary_encoding: bool,
+        /// Whether it gets the `meta` of the connection.
+        #[key(Since(Two), Boolean, default = false)]
+        include_connection_meta: bool,
+        /// Whether requests ignore `HTTP_PROXY`, `HTTPS_PROXY` and `ALL_PROXY`, as those to a loopback address always do.
+        #[key(Since(Three), Boolean, default = false)]
+        pub(super) direct: bool,
+        /// Maximum requests under way at each gateway. As many again wait; further ones get a temporary error.
+        #[key(Since(Two), Count, range = 1..=65_536, default = 256)]
+        requests_max: u32,
+        /// The answer that a status stands for, such as `{ 403 = { error = { code = 103, message = "no" } } }`, or one with `disconnect`.
+        #[key(Since(Two), Plain, default = BTreeMap::new())]
+        statuses: BTreeMap<String, Value>,
+    }
+);
 
 impl CentrifugeProxy {
     pub(super) fn proxy(&self, name: &str) -> Result<Proxy, Invalid> {
@@ -87,16 +78,6 @@ impl CentrifugeProxy {
                 "url",
                 is_http,
                 "http:// or https://, without a user; put credentials into static_headers",
-            ),
-            (
-                "timeout_ms",
-                (1..=60_000).contains(&self.timeout_ms),
-                "1 to 60000",
-            ),
-            (
-                "requests_max",
-                (1..=65_536).contains(&self.requests_max),
-                "1 to 65536",
             ),
             (
                 "http_headers",

@@ -7,6 +7,8 @@ use serde::de::{Error, MapAccess, Unexpected, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::CentrifugeConfig;
+use crate::key::prelude::*;
+use crate::key::{Needed, Table};
 use crate::values;
 
 /// Whether an app serves the protocol, and by which rules.
@@ -31,7 +33,23 @@ impl<'de> Deserialize<'de> for Centrifuge {
     }
 }
 
-struct SwitchOrTable;
+pub(crate) struct SwitchOrTable;
+
+impl Syntax<Option<Centrifuge>> for SwitchOrTable {
+    fn read<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Centrifuge>, D::Error> {
+        Plain::read(from)
+    }
+
+    fn needed(value: &Option<Centrifuge>) -> Option<Needed> {
+        match value.as_ref()? {
+            Centrifuge::Switch(_) => Some((Three, "a boolean in centrifuge")),
+            Centrifuge::Table(table) if table.has_paths_by_app() => {
+                Some((Four, "centrifuge.paths without centrifuge.bare_paths"))
+            }
+            Centrifuge::Table(table) => table.needed(),
+        }
+    }
+}
 
 impl<'de> Visitor<'de> for SwitchOrTable {
     type Value = Centrifuge;

@@ -2,67 +2,41 @@
 
 use proto::app::Secret;
 use proto::app::centrifuge::TokenKeys;
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
 
 use super::Invalid;
 use crate::app::MaskedSecret;
-use crate::issuer::{Audiences, key_set, shared};
+use crate::issuer::{Audiences, OneOrSeveral, key_set, shared};
+use crate::key::prelude::*;
 use crate::webhook::SecretUrl;
-use crate::written;
 
-/// What verifies the tokens of Centrifuge clients. `[apps.centrifuge.subscription_tokens]` has the same keys.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct CentrifugeTokens {
-    /// Secret for HS256, HS384 and HS512.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<String>")]
-    secret: Option<MaskedSecret>,
-    /// A second secret that is valid while backends change to `secret`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<String>")]
-    previous_secret: Option<MaskedSecret>,
-    /// Public keys in PEM, for RS256, RS384, RS512, ES256, ES384 and EdDSA.
-    #[serde(default)]
-    public_keys: Vec<String>,
-    /// Address of a key set, instead of secrets and public keys.
-    #[serde(
-        deserialize_with = "written::optional",
-        default,
-        skip_serializing_if = "Option::is_none"
-    )]
-    #[schemars(with = "Option<String>")]
-    jwks_url: Option<SecretUrl>,
-    /// The value that `aud` must have or list, or a list of such values.
-    #[serde(
-        deserialize_with = "crate::issuer::audiences",
-        default,
-        skip_serializing_if = "Option::is_none"
-    )]
-    #[schemars(with = "Option<String>")]
-    audience: Option<Audiences>,
-    /// The value that `iss` must have.
-    #[serde(
-        deserialize_with = "written::optional",
-        default,
-        skip_serializing_if = "Option::is_none"
-    )]
-    issuer: Option<String>,
-    /// The claim with the id of the user; by default `sub`.
-    #[serde(
-        deserialize_with = "written::optional",
-        default,
-        skip_serializing_if = "Option::is_none"
-    )]
-    user_claim: Option<String>,
-}
+table!(
+    /// What verifies the tokens of Centrifuge clients. `[apps.centrifuge.subscription_tokens]` has the same keys.
+    pub(crate) struct CentrifugeTokens {
+        /// Secret for HS256, HS384 and HS512.
+        #[key(Since(Two), Plain, default = None)]
+        secret: Option<MaskedSecret>,
+        /// A second secret that is valid while backends change to `secret`.
+        #[key(Since(Two), Plain, default = None)]
+        previous_secret: Option<MaskedSecret>,
+        /// Public keys in PEM, for RS256, RS384, RS512, ES256, ES384 and EdDSA.
+        #[key(Since(Two), Plain, default = Vec::new())]
+        public_keys: Vec<String>,
+        /// Address of a key set, instead of secrets and public keys.
+        #[key(Since(Two), OptionalText, default = None)]
+        jwks_url: Option<SecretUrl>,
+        /// The value that `aud` must have or list, or a list of such values.
+        #[key(Since(Two), OneOrSeveral, default = None)]
+        audience: Option<Audiences>,
+        /// The value that `iss` must have.
+        #[key(Since(Two), OptionalText, default = None)]
+        issuer: Option<String>,
+        /// The claim with the id of the user; by default `sub`.
+        #[key(Since(Two), OptionalText, default = None)]
+        user_claim: Option<String>,
+    }
+);
 
 impl CentrifugeTokens {
-    pub(super) fn lists_audiences(&self) -> bool {
-        matches!(self.audience, Some(Audiences::Several(_)))
-    }
-
     pub(super) fn has(&self, secret: &Secret) -> bool {
         let mut own = self.secret.iter().chain(&self.previous_secret);
         own.any(|own| own.0 == *secret)

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use dunlin_config::exit::{Exit, Failure};
-use dunlin_config::{BusLogin, BusServers, InvalidServers};
+use dunlin_config::{Bus, BusAccess, BusServers, InvalidServers};
 use proto::subject::ClusterName;
 
 #[derive(Debug, Clone, Args)]
@@ -34,21 +34,21 @@ pub(super) struct BusOptions {
 
 impl BusOptions {
     /// The configuration; `None` without `--bus`.
-    pub(super) fn config(&self) -> Result<Option<dunlin_config::Bus>, Failure> {
+    pub(super) fn config(&self) -> Result<Option<Bus>, Failure> {
         let bus = self.bus.clone().transpose();
         let bus = bus.map_err(|invalid| Exit::Usage.because(format!("--bus: {invalid}")))?;
         if bus.is_some() {
             crate::client::tls::install_trust();
         }
-        Ok(bus.map(|servers| dunlin_config::Bus {
-            cluster: self.cluster.clone(),
-            bus: servers,
-            login: BusLogin::default(),
+        let access = BusAccess {
             bus_creds: self.bus_creds.clone(),
             bus_ca: self.bus_ca.clone(),
             bus_cert: self.bus_cert.clone(),
             bus_key: self.bus_key.clone(),
             bus_tls_first: self.bus_tls_first,
-        }))
+            ..BusAccess::default()
+        };
+        let bus = bus.map(|servers| Bus::new(self.cluster.clone(), servers, access));
+        bus.transpose().map_err(|why| Exit::Usage.because(why))
     }
 }

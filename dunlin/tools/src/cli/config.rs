@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 use dunlin_config::exit::Failure;
-use dunlin_config::flags::{self, Flags};
+use dunlin_config::flags::{self, Config, Flags};
 use dunlin_config::{Dev, Gateway, Node, Single, to_toml};
 
 #[derive(Debug, Args)]

@@ -187,22 +187,38 @@ fn secrets(app: &App) -> impl fmt::Debug {
 
 /// What decides who may do what. Secrets print as a mask.
 fn access(app: &App) -> impl fmt::Debug {
-    let mut origins = Vec::from_iter(app.allowed_origins.iter().map(ToString::to_string));
+    // Without `..`, so that the compiler asks whether a new field decides about access.
+    let App {
+        enabled,
+        allowed_origins,
+        client_events,
+        members_are_users,
+        authentication_timeout,
+        issuers,
+        bare_paths,
+        revocable_for,
+        centrifuge,
+        // These have digests of their own.
+        id: _,
+        key: _,
+        secret: _,
+        previous_secret: _,
+        // These may differ between gateways.
+        limits: _,
+        payload_bytes_max: _,
+        bounds: _,
+        client_event_rate: _,
+        transient_events: _,
+        subscription_count: _,
+        reports_cache_misses: _,
+        leniency: _,
+    } = app;
+    let mut origins = Vec::from_iter(allowed_origins.iter().map(ToString::to_string));
     origins.sort_unstable();
     (
-        (
-            app.enabled,
-            origins,
-            app.client_events,
-            app.members_are_users,
-        ),
-        (
-            app.authentication_timeout,
-            &app.issuers,
-            app.bare_paths,
-            app.revocable_for,
-        ),
-        app.centrifuge.as_deref().map(of_centrifuge),
+        (enabled, origins, client_events, members_are_users),
+        (authentication_timeout, issuers, bare_paths, revocable_for),
+        centrifuge.as_deref().map(of_centrifuge),
     )
 }
 
