@@ -124,8 +124,8 @@ use proto::error::ErrorCode;
 use proto::format::Format;
 use proto::inspection::{Answer, Question};
 use proto::message::{QueryAnswer, QueryKind};
+use proto::revocation::{Revocation, RevocationState};
 use proto::shard::ShardId;
-use proto::standing::{Revocation, Standing};
 pub use publisher::Publisher;
 pub use recorder::Recorder;
 use tokio::sync::{Notify, watch};
@@ -157,7 +157,7 @@ pub struct Gateway {
 #[derive(Debug, Clone)]
 pub struct Inspector {
     mesh: mesh::Handle,
-    standings: watch::Receiver<Arc<core::standings::Standings>>,
+    revocations: watch::Receiver<Arc<core::revocations::Revocations>>,
 }
 
 impl Inspector {
@@ -200,7 +200,7 @@ impl Inspector {
             .await
     }
 
-    /// Changes the standing of the user that has this channel, at all gateways.
+    /// Changes the revocation state of the user that has this channel, at all gateways.
     ///
     /// # Errors
     /// The owner of the channel has refused, or has not confirmed it.
@@ -208,14 +208,14 @@ impl Inspector {
         &self,
         user: ChannelKey,
         change: Revocation,
-    ) -> Result<Standing, ErrorCode> {
+    ) -> Result<RevocationState, ErrorCode> {
         let user = core::access::Authorization::of_operator(user);
         self.mesh.revoke(user, change).await
     }
 
-    /// The standing of the user that has this channel, in the copy of this gateway.
-    pub fn standing(&self, user: &ChannelKey) -> Option<Standing> {
-        self.standings.borrow().of(user)
+    /// The revocation state of the user that has this channel, in the copy of this gateway.
+    pub fn revocation_state(&self, user: &ChannelKey) -> Option<RevocationState> {
+        self.revocations.borrow().of(user)
     }
 }
 

@@ -68,7 +68,7 @@ pub async fn start(
     let (ready, is_ready) = watch::channel(false);
     let inspector = Inspector {
         mesh: seeker.handle(),
-        standings: seeker.standings(),
+        revocations: seeker.revocations(),
     };
     let hurry = Arc::new(Notify::new());
     let needs_apps = frontends.iter().any(|frontend| frontend.needs_apps());
@@ -208,7 +208,7 @@ async fn serve(
             answers.clone(),
             rounds.clone(),
         ),
-        Tokens::new(mesh.standings(), Arc::clone(&metrics)),
+        Tokens::new(mesh.revocations(), Arc::clone(&metrics)),
     );
     let users = UserCounts::new(config.limits.connections_per_user_max);
     let environment = worker::Environment {

@@ -23,7 +23,7 @@ use proto_bus::Subscription;
 use proto_bus::conditions;
 use proto_bus::conditions::of_gateways::{CHANNELS_BEHIND, FOREIGN_NODES};
 use proto_bus::ticks::{self, Ticker};
-use standings::StandingsOutput;
+use revocations::RevocationsOutput;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
@@ -32,8 +32,8 @@ use crate::budget::{self, Budget};
 use crate::config::Config;
 use crate::core::edge::{BEAT, Edge, Effect, Input};
 use crate::core::requests::batches;
+use crate::core::revocations::Revocations;
 use crate::core::shortcut::Shortcut;
-use crate::core::standings::Standings;
 use crate::core::step::Step;
 use crate::core::uplink::Ticket;
 use crate::core::worker;
@@ -45,8 +45,8 @@ mod callers;
 mod handle;
 mod output;
 mod rebalancing;
+mod revocations;
 mod seeker;
-mod standings;
 
 pub(crate) use handle::Handle;
 pub(crate) use seeker::Seeker;
@@ -81,7 +81,7 @@ pub(crate) struct Mesh {
     senders: Senders,
     /// The rules that the workers have.
     book: Arc<RuleBook>,
-    standings: StandingsOutput,
+    revocations: RevocationsOutput,
     callers: Callers,
     /// Those of the present round.
     requests: BTreeMap<NodeId, Vec<Request>>,
@@ -104,9 +104,9 @@ impl Mesh {
         self.handle.clone()
     }
 
-    /// The standings of users.
-    pub(crate) fn standings(&self) -> watch::Receiver<Arc<Standings>> {
-        self.standings.subscribe()
+    /// The revocations of users.
+    pub(crate) fn revocations(&self) -> watch::Receiver<Arc<Revocations>> {
+        self.revocations.subscribe()
     }
 
     /// The budget of the gateway.
@@ -225,7 +225,7 @@ impl Mesh {
 
     /// Passes on what the bus and the apps have set.
     fn follow_settings(&mut self) {
-        self.standings.follow_apps(&mut self.edge);
+        self.revocations.follow_apps(&mut self.edge);
         self.edge.set_payload_limit(self.output.bus.payload_limit());
     }
 
@@ -334,7 +334,7 @@ impl Mesh {
             }
         }
         (self
-            .standings
+            .revocations
             .pass(&self.edge, workers, &self.output.metrics))
         .await;
         let subscriptions = &self.output.metrics.subscriptions;

@@ -1,6 +1,6 @@
 //! Shell: verifies tokens by the wall clock, with the key sets that this gateway has fetched. A token
 //! with an unknown key waits for the next fetch, so the rotation of a key refuses no client. One of
-//! a revocable app waits until the standing of its user is known.
+//! a revocable app waits until the revocation state of its user is known.
 
 mod fetching;
 pub mod pem;
@@ -17,7 +17,7 @@ use proto::time::{Timestamp, UnixTime};
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::timeout;
 
-use crate::core::standings::Standings;
+use crate::core::revocations::Revocations;
 use crate::core::token::key_set::{KeySet, PATIENCE};
 use crate::core::token::{self, Error, Grant, MissingKey, Purpose, Verified, Verify};
 use crate::metrics::Metrics;
@@ -27,14 +27,14 @@ pub use fetching::fetch;
 /// Most tokens that wait for each key set. Anyone can send tokens with invented keys.
 const WAITING_MAX: usize = 1_024;
 
-/// How long a token waits for the standing of its user. Centrifuge's SDKs give up after 5 s.
-const STANDING_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a token waits for the revocation state of its user. Centrifuge's SDKs give up after 5 s.
+const REVOCATION_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The key sets of all apps. Clones share them.
 #[derive(Debug, Clone)]
 pub(crate) struct Tokens {
     sources: watch::Sender<HashMap<Arc<str>, Arc<Source>>>,
-    standings: watch::Receiver<Arc<Standings>>,
+    revocations: watch::Receiver<Arc<Revocations>>,
     metrics: Arc<Metrics>,
 }
 
@@ -59,15 +59,18 @@ impl Default for Source {
 }
 
 impl Tokens {
-    pub(crate) fn new(standings: watch::Receiver<Arc<Standings>>, metrics: Arc<Metrics>) -> Self {
+    pub(crate) fn new(
+        revocations: watch::Receiver<Arc<Revocations>>,
+        metrics: Arc<Metrics>,
+    ) -> Self {
         Self {
             sources: watch::Sender::default(),
-            standings,
+            revocations,
             metrics,
         }
     }
 
-    /// Checks a token. Returns at once, unless its key or the standing of its user is unknown.
+    /// Checks a token. Returns at once, unless its key or the revocation state of its user is unknown.
     pub(crate) async fn verify(
         &self,
         purpose: Purpose,
@@ -81,19 +84,19 @@ impl Tokens {
 
     /// Checks that a valid token is not revoked, and that its user is not blocked.
     pub(crate) async fn admit(&self, app: &App, grant: &Grant) -> Result<(), Error> {
-        let admit = |standings: &Standings| standings.admit(app, grant, Timestamp::now());
+        let admit = |revocations: &Revocations| revocations.admit(app, grant, Timestamp::now());
         if app.revocable_for.is_none() {
             return Ok(());
         }
-        let mut admitted = admit(&self.standings.borrow());
-        if admitted == Err(Error::StandingUnknown) {
-            let mut standings = self.standings.clone();
-            let known = standings.wait_for(|standings| {
-                admitted = admit(standings);
-                admitted != Err(Error::StandingUnknown)
+        let mut admitted = admit(&self.revocations.borrow());
+        if admitted == Err(Error::RevocationUnknown) {
+            let mut revocations = self.revocations.clone();
+            let known = revocations.wait_for(|revocations| {
+                admitted = admit(revocations);
+                admitted != Err(Error::RevocationUnknown)
             });
             // Boxed, so that tokens that do not wait have no room for the timer.
-            drop(Box::pin(timeout(STANDING_TIMEOUT, known)).await);
+            drop(Box::pin(timeout(REVOCATION_TIMEOUT, known)).await);
         }
         admitted
     }

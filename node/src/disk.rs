@@ -52,15 +52,15 @@ pub(crate) struct Log {
     pub(crate) is_full: watch::Receiver<bool>,
     /// Whether any channel is durable.
     pub(crate) is_awaited: bool,
-    /// Whether the node has found standings in the log at its start.
-    had_standings: bool,
+    /// Whether the node has found revocations in the log at its start.
+    had_revocations: bool,
 }
 
 impl Log {
     /// Starts the writer. It ends with the last clone of the result.
     pub(crate) fn start(
         segments: Segments,
-        had_standings: bool,
+        had_revocations: bool,
         config: &Config,
         snapshot: watch::Receiver<Arc<MapSnapshot>>,
         metrics: Arc<DiskMetrics>,
@@ -100,13 +100,13 @@ impl Log {
             failure,
             is_full: watched,
             is_awaited,
-            had_standings,
+            had_revocations,
         })
     }
 
     /// Whether all shards are written. Otherwise a task begins to write with its first revocation.
     pub(crate) fn is_needed(&self, snapshot: &MapSnapshot) -> bool {
-        self.is_awaited || self.had_standings || snapshot.needs_log()
+        self.is_awaited || self.had_revocations || snapshot.needs_log()
     }
 
     /// Whether no entry is missing that was left out.

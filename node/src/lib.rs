@@ -301,8 +301,8 @@ async fn start_tasks(
     let (has_lost_end, is_copy) = (saved.has_lost_end(), saved.is_copy);
     let log = start_log(&config, &view, &mut saved, &metrics).map_err(Error::Log)?;
     if let Some(log) = log.as_ref().filter(|_| has_lost_end) {
-        if saved.has_standings || view.snapshot.borrow().cluster.has_revocations {
-            worker::report_lost_standings("the log has lost its end");
+        if saved.has_revocations || view.snapshot.borrow().cluster.has_revocations {
+            worker::report_lost_revocations("the log has lost its end");
         }
         let format = view.snapshot.borrow().agreed.format;
         saved
@@ -478,7 +478,7 @@ fn start_log(
         return Ok(None);
     };
     let is_needed = view.snapshot.borrow().needs_log();
-    let is_continued = is_needed && !saved.has_other_rules || saved.has_standings;
+    let is_continued = is_needed && !saved.has_other_rules || saved.has_revocations;
     if !config.namespaces.has_durable() && !is_continued {
         saved
             .recovered
@@ -490,7 +490,7 @@ fn start_log(
     }
     Log::start(
         segments,
-        saved.has_standings,
+        saved.has_revocations,
         config,
         view.snapshot.clone(),
         Arc::clone(&metrics.disk),

@@ -37,7 +37,7 @@ pub struct SavedShards {
     /// Whether the log was written while other channels were durable.
     pub(crate) has_other_rules: bool,
     /// Whether the log has revoked or blocked users.
-    pub(crate) has_standings: bool,
+    pub(crate) has_revocations: bool,
     /// Whether the directory was copied since its last use, as when a backup is restored.
     pub(crate) is_copy: bool,
 }
@@ -54,7 +54,7 @@ impl SavedShards {
         Ok(Self {
             checkpoint: read_checkpoint(data, store, by),
             has_other_rules: recovered.iter().any(|recovered| !recovered.is_on_disk),
-            has_standings: recovered.iter().any(|it| it.shard.has_standings()),
+            has_revocations: recovered.iter().any(|it| it.shard.has_revocations()),
             is_copy: false,
             recovered,
             log: Some(log),
@@ -95,7 +95,7 @@ impl SavedShards {
         let now = Timestamp::now();
         for recovered in &mut self.recovered {
             recovered.lose_end(now, format, random::number());
-            if recovered.is_on_disk || log.is_awaited || self.has_standings {
+            if recovered.is_on_disk || log.is_awaited || self.has_revocations {
                 log.write(vec![recovered.rewrite(now)], || {});
             }
         }

@@ -95,8 +95,8 @@ pub(crate) fn news() -> (mpsc::UnboundedSender<Input>, mpsc::UnboundedReceiver<I
 const LOSS_SHOWN: Duration = Duration::from_secs(3_600);
 
 /// Shows that revocations may be lost.
-pub(crate) fn report_lost_standings(cause: &str) {
-    conditions::raise_for(LOSS_SHOWN, of_nodes::STANDINGS_AT_RISK, "", cause);
+pub(crate) fn report_lost_revocations(cause: &str) {
+    conditions::raise_for(LOSS_SHOWN, of_nodes::REVOCATIONS_AT_RISK, "", cause);
 }
 
 /// The receivers of a worker.
@@ -534,7 +534,7 @@ impl Worker {
         let extended = self.known.extend(&self.assignments).map(Input::Leases);
         for input in extended.into_iter().chain(inputs) {
             if let Input::Request {
-                request: Request::Standings(_),
+                request: Request::Revocations(_),
                 ..
             } = &input
                 && self
@@ -542,7 +542,7 @@ impl Worker {
                     .take()
                     .is_some_and(|until| now < until)
             {
-                report_lost_standings(
+                report_lost_revocations(
                     "the data directory is a copy; if it is a backup, it lacks the later ones",
                 );
             }
@@ -599,7 +599,9 @@ impl Worker {
                 self.by_shard.insert(shard, self.metrics.shards.add(shard));
                 self.metrics.shards_owned.inc();
             }
-            ToWorker::StandingsUnknown => report_lost_standings("shards have lost their last copy"),
+            ToWorker::RevocationsUnknown => {
+                report_lost_revocations("shards have lost their last copy")
+            }
             ToWorker::Released(shard) => self.send_to_feed(feed::Input::Released(shard)),
             ToWorker::Stopped(shard) => {
                 self.send_to_feed(feed::Input::Stopped(shard));

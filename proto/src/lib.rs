@@ -48,13 +48,13 @@ pub mod quota;
 )]
 pub mod random;
 pub mod recent;
+pub mod revocation;
 pub mod rules;
 pub mod senders;
 pub mod shard;
 pub mod shared;
 pub mod sketch;
 pub mod split;
-pub mod standing;
 pub mod subject;
 pub mod surrogates;
 pub mod text;

@@ -12,7 +12,7 @@ mod queries;
 mod reading;
 mod replies;
 mod requests;
-mod standings;
+mod revocations;
 
 use serde::{Deserialize, Serialize};
 
@@ -25,7 +25,7 @@ pub use queries::*;
 pub use reading::*;
 pub use replies::*;
 pub use requests::*;
-pub use standings::*;
+pub use revocations::*;
 
 /// One message on the bus.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

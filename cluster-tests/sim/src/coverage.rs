@@ -216,7 +216,7 @@ pub enum Case {
     /// A publish requires a standby, and format 1 cannot set aside a node that keeps failing.
     ExcusedFailingStandby,
     /// A revoked token was accepted, because its shard had lost its state.
-    ExcusedLostStanding,
+    ExcusedLostRevocation,
     /// A present user has left, because the nodes did not hear that user's gateways.
     ExcusedSilentGateway,
     /// Webhooks were lost with the state of their shard.

@@ -327,7 +327,7 @@ impl Gateway {
                 break;
             };
             if self.mistake == Some(Mistake::AppliedNotReported)
-                && matches!(input, Input::StandingsApplied { .. })
+                && matches!(input, Input::RevocationsApplied { .. })
             {
                 continue;
             }
@@ -489,7 +489,7 @@ impl Gateway {
             serving.edge.handle(now, Input::Continue, &mut effects);
         }
         serving.pass_rules(out);
-        serving.pass_standings(out);
+        serving.pass_revocations(out);
         if self.mistake == Some(Mistake::LinkOrder) {
             let decided = effects.split_off(by_edge);
             let is_delivery = |effect: &Effect| {

@@ -204,11 +204,11 @@ pub enum Mistake {
     ClosesNotRecorded,
     /// A revocation is answered when it is replicated, without waiting for the gateways.
     RevokedAtOnce,
-    /// A standby receives no standings.
-    StandingsNotReplicated,
-    /// The logs on disk have no standings.
-    StandingsNotWritten,
-    /// Workers do not report that they have applied the standings.
+    /// A standby receives no revocations.
+    RevocationsNotReplicated,
+    /// The logs on disk have no revocations.
+    RevocationsNotWritten,
+    /// Workers do not report that they have applied the revocations.
     AppliedNotReported,
     /// Each repetition of a join or a query brings its whole answer.
     SizeNotAsked,
@@ -223,12 +223,12 @@ impl Mistake {
     }
 
     /// Whether only a world with revocations can reveal it.
-    pub fn concerns_standings(self) -> bool {
+    pub fn concerns_revocations(self) -> bool {
         matches!(
             self,
             Self::RevokedAtOnce
-                | Self::StandingsNotReplicated
-                | Self::StandingsNotWritten
+                | Self::RevocationsNotReplicated
+                | Self::RevocationsNotWritten
                 | Self::AppliedNotReported
         )
     }

@@ -202,11 +202,11 @@ impl Node {
         } else {
             usize::MAX
         };
-        let had_standings = recovered.iter().any(|copy| copy.shard.has_standings());
+        let had_revocations = recovered.iter().any(|copy| copy.shard.has_revocations());
         let webhooks = features
             .has(Feature::Webhooks)
             .then(|| webhooks::Webhooks::new(seed));
-        let needs_log = namespaces.has_durable() || webhooks.is_some() || had_standings;
+        let needs_log = namespaces.has_durable() || webhooks.is_some() || had_revocations;
         let has_log = needs_log || features.has(Feature::Revocation);
         let log_use = match (namespaces.has_durable(), has_log) {
             (true, _) => LogUse::Durable,
@@ -744,7 +744,7 @@ impl Node {
             ToWorker::Started(shard) => (shard, true),
             ToWorker::Stopped(shard) => (shard, false),
             ToWorker::Forget(_)
-            | ToWorker::StandingsUnknown
+            | ToWorker::RevocationsUnknown
             | ToWorker::Released(_)
             | ToWorker::Write(..)
             | ToWorker::Offer(_)

@@ -72,7 +72,7 @@ async fn is_banned(gateway: &Dev, user: usize) -> bool {
         let answer = request(&gateway.clients, "GET", path, &header, "").await;
         answer.ok().filter(|it| it.status != 503)
     };
-    eventually("the standing is known", read).await.code() == "blocked_user"
+    eventually("the block is known", read).await.code() == "blocked_user"
 }
 
 /// Some shards have both copies on the two nodes that return late.

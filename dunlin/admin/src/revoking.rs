@@ -7,7 +7,7 @@ use admin_core::wire::errand::{Errand, Reply};
 use apps_core::edit::{Refusal, Settings};
 use proto::channel::{ChannelKey, ChannelName};
 use proto::id::AppId;
-use proto::standing::{self, Revocation};
+use proto::revocation::{self, Revocation};
 use proto::time::UnixTime;
 use serde_json::json;
 
@@ -36,7 +36,7 @@ async fn revoke(mut request: ChangeRequest) -> Result<Revoked, EarlyResponse> {
     let blocked = change.is_block().then(|| change.user.clone());
     let reply = ask(admin, &gateway, Errand::Revoke(change)).await;
     let mut done = reply.and_then(errands::parse::<Revoked>);
-    // An operator also reaches the members with this id, which a standing may not concern.
+    // An operator also reaches the members with this id, which a revocation state may not concern.
     if let (Some(user), Ok(done)) = (blocked, &mut done) {
         let closed = close_connections(admin, &user).await;
         if done.restrictions.members_can_return {
@@ -67,7 +67,7 @@ fn parse(call: &Call, mut body: Settings) -> Result<UserChange, Refusal> {
 /// What a change means at a gateway.
 pub(super) fn check(gateway: &GatewayHandles, change: &UserChange) -> Result<Revocation, Refusal> {
     let app = gateway.app(&change.user.app);
-    let checked = app.map_or(Err(standing::Error::NotRevocable), |app| {
+    let checked = app.map_or(Err(revocation::Error::NotRevocable), |app| {
         change.request.check(&app, UnixTime::now())
     });
     checked.map_err(|why| (400, why.to_string()))
@@ -82,13 +82,13 @@ pub(super) async fn perform(gateway: &GatewayHandles, change: UserChange) -> Rep
     let revocation = check(gateway, &change)?;
     let are_users = members_are_users(gateway, &change.user.app);
     match gateway.inspector.revoke(change.user, revocation).await {
-        Ok(standing) => Ok(json!(Restrictions::of(
-            standing,
+        Ok(revocation_state) => Ok(json!(Restrictions::of(
+            revocation_state,
             are_users,
             UnixTime::now()
         ))),
         Err(code) => {
-            let why = format!("{} ({code})", standing::failure(code));
+            let why = format!("{} ({code})", revocation::failure(code));
             Err((code.http_status(), why))
         }
     }
@@ -102,9 +102,12 @@ pub(super) fn restrictions(
 ) -> Option<Restrictions> {
     let app = gateway.app(app).filter(|app| app.revocable_for.is_some())?;
     let user = app.channel(ChannelName::of_user(user).ok()?);
-    let standing = gateway.inspector.standing(&user).unwrap_or_default();
+    let revocation_state = gateway
+        .inspector
+        .revocation_state(&user)
+        .unwrap_or_default();
     Some(Restrictions::of(
-        standing,
+        revocation_state,
         app.members_are_users,
         UnixTime::now(),
     ))

@@ -4,13 +4,13 @@ use gateway::core::access::{
     self, Action, Authorization, Basis, Caller, Denial, Manage, Principal, Proof, Publish,
     ReadHistory, ReadMembers, Rule, SendEvent, Subscribe,
 };
-use gateway::core::standings;
+use gateway::core::revocations;
 use gateway::core::token::{self, Grant, Purpose};
 use proto::app::{App, Secret};
 use proto::channel::{Alphabet, ChannelName};
 use proto::namespace::Presence;
+use proto::revocation::RevocationState;
 use proto::rules::RuleBook;
-use proto::standing::Standing;
 use proto::time::UnixTime;
 use serde_json::json;
 
@@ -44,11 +44,11 @@ fn grant(app: &App, credential: &str) -> Result<Option<Grant>, ()> {
     let mut claims = json!({"sub": "me", "iat": 1_000, "exp": 1_600, "subscribe": all, "publish": all, "client_events": all});
     let mut header = json!({"alg": "HS256", "kid": &*app.key});
     let mut secret = app.secret.clone();
-    let mut standing = Standing::default();
+    let mut revocation_state = RevocationState::default();
     match credential {
         "token" | "c-token" => {}
-        "revoked" | "c-revoked" => standing.issued_before = 1_001,
-        "blocked" | "c-blocked" => standing.blocked_until = 1_001,
+        "revoked" | "c-revoked" => revocation_state.issued_before = 1_001,
+        "blocked" | "c-blocked" => revocation_state.blocked_until = 1_001,
         "narrow" | "c-narrow" | "c-widened" | "c-borrowed" => {
             claims = json!({"sub": "me", "exp": 2_000, "subscribe": ["elsewhere"]})
         }
@@ -67,7 +67,7 @@ fn grant(app: &App, credential: &str) -> Result<Option<Grant>, ()> {
     };
     let token = token::sign(&secret, &header, &claims);
     let grant = token::verify_for(purpose, app, &|_| None, &token, NOW).map_err(drop)?;
-    standings::compare(standing, grant.issued_at, NOW).map_err(drop)?;
+    revocations::compare(revocation_state, grant.issued_at, NOW).map_err(drop)?;
     Ok(Some(grant))
 }
 

@@ -13,7 +13,7 @@ use proto::app::{
 use proto::catalog::Catalog;
 use proto::id::AppId;
 use proto::webhook::{HiddenText, Kind, Webhooks};
-use proto::{presence, standing};
+use proto::{presence, revocation};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
 
@@ -109,7 +109,7 @@ table!(
         #[key(Since(One), Seconds, default = 0)]
         pub(crate) user_authentication_timeout_s: u32,
         /// Lets the backend revoke tokens and block users. A token with a user then needs `iat`, and an `exp` at most this many seconds later. 0 turns this off; the range is {range} (30 days).
-        #[key(Since(Three), Seconds, range = 0..=standing::SECS_MAX as u32, default = 0)]
+        #[key(Since(Three), Seconds, range = 0..=revocation::SECS_MAX as u32, default = 0)]
         revocable_for_s: u32,
         /// The endpoints that receive webhooks.
         #[key(Since(One), Tables, default = Vec::new())]

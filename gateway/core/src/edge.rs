@@ -14,7 +14,7 @@
 //! | `channels` | an attachment for each followed channel, and the digests |
 //! | `joins`, `passes`, `querying` | unanswered requests about channels; `following` connects them |
 //! | `allowances` | which of them may bring content |
-//! | `copying` | the standings of users, and the leases on them |
+//! | `revocations` | the revocations of users, and the leases on them |
 //! | `beats`, `probing`, `asking` | reports to nodes, probes, and questions of operators |
 
 use std::collections::BTreeSet;
@@ -36,7 +36,7 @@ use proto::time::{Timers, Timestamp, UnixTime};
 
 use crate::memory::Shares;
 use crate::prober::{Prober, Record};
-use crate::standings::Standings;
+use crate::revocations::Revocations;
 use crate::step::Step;
 use crate::uplink::{Action, Order, Ticket};
 use allowances::Allowances;
@@ -46,7 +46,6 @@ use channels::Channels;
 use cluster::Cluster;
 use context::{ChannelAddress, Context, Timer, Versions};
 use continuity::Continuity;
-use copying::Copying;
 use deferred::{DeferredFollow, DeferredFollows};
 use following::Following;
 use joins::Joins;
@@ -56,6 +55,7 @@ use passes::Passes;
 use presence::Membership;
 use probing::Probing;
 use querying::Queries;
+use revocations::Copying;
 use uplinks::Uplinks;
 
 mod allowances;
@@ -66,7 +66,6 @@ mod channels;
 mod cluster;
 mod context;
 mod continuity;
-mod copying;
 mod deferred;
 mod effect;
 mod entering;
@@ -82,6 +81,7 @@ mod presence;
 mod probing;
 mod querying;
 mod replies;
+mod revocations;
 mod rooms;
 mod shared;
 mod tables;
@@ -190,7 +190,7 @@ impl Edge {
         self
     }
 
-    /// Sets the number of workers that [apply standings](Input::StandingsApplied).
+    /// Sets the number of workers that [apply revocations](Input::RevocationsApplied).
     #[must_use]
     pub fn with_workers(mut self, workers: usize) -> Self {
         self.copying.set_workers(workers);
@@ -318,7 +318,7 @@ impl Edge {
                 effects.push(Effect::Probes(Record::default()));
                 self.tick_probes(now, effects);
             }
-            Input::StandingsApplied { worker, number } => {
+            Input::RevocationsApplied { worker, number } => {
                 self.copying.set_applied(worker, number);
                 self.copying.confirm(now, &self.owners, effects);
             }
@@ -370,20 +370,20 @@ impl Edge {
         self.cluster.tables.book()
     }
 
-    /// The standings of users. If they are another snapshot after an input, the driver passes them to
+    /// The revocations of users. If they are another snapshot after an input, the driver passes them to
     /// routes and workers before it performs the effects.
-    pub fn standings(&self) -> &Arc<Standings> {
+    pub fn revocations(&self) -> &Arc<Revocations> {
         self.copying.snapshot()
     }
 
-    /// Sets whether an app is revocable, so that the gateway needs the standings. To be called before
+    /// Sets whether an app is revocable, so that the gateway needs the revocations. To be called before
     /// each tick.
-    pub fn want_standings(&mut self, now: Timestamp, is_wanted: bool) {
+    pub fn want_revocations(&mut self, now: Timestamp, is_wanted: bool) {
         let sharding = (self.cluster.format >= Format::Three).then(|| self.owners.sharding());
         self.copying.configure(now, sharding, is_wanted);
     }
 
-    /// While the gateway copies the standings, takes the wall clock. To be called before each tick and
+    /// While the gateway copies the revocations, takes the wall clock. To be called before each tick and
     /// each message.
     pub fn set_clock(&mut self, now: Timestamp, wall: impl FnOnce() -> UnixTime) {
         if self.copying.is_on() {

@@ -26,7 +26,7 @@ const HELD_BYTES_MAX: usize = 64 * 1_024;
 pub(crate) struct Output {
     pub(crate) outbox: Outbox,
     fullness: Fullness,
-    /// Whether content is held back, because the standing of the user is not known.
+    /// Whether content is held back, because the revocation state of the user is not known.
     is_suspended: bool,
     /// So many frames at the front of the outbox are written during a suspension.
     passing: u32,

@@ -167,7 +167,7 @@ pub struct Decision {
 
 /// How this gateway compares with its share.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Standing {
+enum Balance {
     Even,
     /// Far above it since this time, which is left alone so far.
     Above(Timestamp),
@@ -181,7 +181,7 @@ pub struct Rebalancer {
     settings: Settings,
     peers: Peers,
     rounds: Rounds,
-    standing: Standing,
+    balance: Balance,
     /// The first tick, and what the latest one saw.
     serving: Option<(Timestamp, Own)>,
     announced: Option<(Timestamp, GatewayLoad)>,
@@ -204,7 +204,7 @@ impl Rebalancer {
             settings,
             peers: Peers::default(),
             rounds: Rounds::default(),
-            standing: Standing::Even,
+            balance: Balance::Even,
             serving: None,
             announced: None,
             arrivals: 0,
@@ -245,7 +245,7 @@ impl Rebalancer {
             return None;
         }
         if has_room {
-            self.has_sent_on = self.standing == Standing::Sheds && !self.has_sent_on;
+            self.has_sent_on = self.balance == Balance::Sheds && !self.has_sent_on;
             return self.has_sent_on.then_some(SendOn::AboveShare);
         }
         // If the load balancer spreads clients, about as many arrive at each gateway.
@@ -278,8 +278,8 @@ impl Rebalancer {
             below: self.peers.take_arrivals_below(part),
         };
         self.arrivals_at_tick = self.arrivals;
-        self.standing = self.next_standing(now, own, share.clients);
-        let is_shedding = self.standing == Standing::Sheds || own.clients >= own.capacity;
+        self.balance = self.next_balance(now, own, share.clients);
+        let is_shedding = self.balance == Balance::Sheds || own.clients >= own.capacity;
         let load = GatewayLoad {
             gateway: self.me.clone(),
             uptime_ms: now.since(began).as_millis() as u64,
@@ -292,11 +292,11 @@ impl Rebalancer {
         self.note(now, &load);
 
         let mut moves = None;
-        if self.standing == Standing::Even && share.counts_all {
+        if self.balance == Balance::Even && share.counts_all {
             self.rounds.succeed();
         } else if now < self.quiet_until || self.settings.scope < Scope::Resuming {
             self.rounds.interrupt();
-        } else if self.standing == Standing::Sheds {
+        } else if self.balance == Balance::Sheds {
             let sample = Sample {
                 clients: own.clients.into(),
                 share: share.clients,
@@ -326,20 +326,20 @@ impl Rebalancer {
         self.quiet_until = self.quiet_until.max(until);
     }
 
-    fn next_standing(&self, now: Timestamp, own: Own, share: f64) -> Standing {
+    fn next_balance(&self, now: Timestamp, own: Own, share: f64) -> Balance {
         let excess = f64::from(own.clients) - share;
         let exceeds = |(part, clients): (f64, f64)| excess > part * share && excess >= clients;
-        let since = match self.standing {
-            Standing::Sheds if exceeds(NEAR) => return Standing::Sheds,
-            _ if !exceeds(FAR_ABOVE) => return Standing::Even,
-            Standing::Above(since) => since,
-            Standing::Even | Standing::Sheds => now,
+        let since = match self.balance {
+            Balance::Sheds if exceeds(NEAR) => return Balance::Sheds,
+            _ if !exceeds(FAR_ABOVE) => return Balance::Even,
+            Balance::Above(since) => since,
+            Balance::Even | Balance::Sheds => now,
         };
         let is_urgent = now < self.added_until || own.clients >= own.capacity / 2;
         if is_urgent || now.since(since) >= PATIENCE {
-            Standing::Sheds
+            Balance::Sheds
         } else {
-            Standing::Above(since)
+            Balance::Above(since)
         }
     }
 

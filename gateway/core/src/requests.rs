@@ -49,7 +49,7 @@ fn estimate(request: &Request) -> usize {
             QueryKind::Members { .. }
             | QueryKind::Channel { .. }
             | QueryKind::Cached { .. }
-            | QueryKind::Standing { .. }
+            | QueryKind::RevocationState { .. }
             | QueryKind::Read(_)
             | QueryKind::Channels { .. } => REST_BYTES,
         },

@@ -82,7 +82,7 @@ pub enum Error {
     Blocked(Arc<str>),
     /// The gateway cannot tell whether it is revoked.
     #[error("no node has confirmed that the token is not revoked; try again")]
-    StandingUnknown,
+    RevocationUnknown,
 }
 
 /// Where a key was expected.
@@ -115,7 +115,7 @@ impl Error {
             Self::KeysUnavailable => ErrorCode::KeysUnavailable,
             Self::Revoked(_) => ErrorCode::RevokedToken,
             Self::Blocked(_) => ErrorCode::BlockedUser,
-            Self::StandingUnknown => ErrorCode::Unavailable,
+            Self::RevocationUnknown => ErrorCode::Unavailable,
             _ => ErrorCode::BadToken,
         }
     }
@@ -156,7 +156,7 @@ impl Error {
             Self::WrongClaim(_) | Self::Unrevocable(..) => "wrong_claim",
             Self::Revoked(_) => "revoked_token",
             Self::Blocked(_) => "blocked_user",
-            Self::StandingUnknown => "standing_unknown",
+            Self::RevocationUnknown => "standing_unknown",
         }
     }
 }
@@ -170,7 +170,7 @@ pub fn verify(app: &App, sets: KeySets<'_>, token: &str, now: UnixTime) -> Resul
 }
 
 /// Checks a token of any kind. Whether it is revoked is up to
-/// [`Standings::admit`](crate::standings::Standings::admit).
+/// [`Revocations::admit`](crate::revocations::Revocations::admit).
 pub fn verify_for(
     purpose: Purpose,
     app: &App,

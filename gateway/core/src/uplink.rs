@@ -447,7 +447,7 @@ impl Uplink {
             Err(Refusal::IdempotencyMismatch) => Err(ErrorCode::IdempotencyMismatch),
             Err(Refusal::IdempotencyFull) => Err(ErrorCode::IdempotencyFull),
             Err(Refusal::DiskFull) => Err(ErrorCode::DiskFull),
-            Err(Refusal::StandingsFull) => Err(ErrorCode::RevocationsFull),
+            Err(Refusal::RevocationsFull) => Err(ErrorCode::RevocationsFull),
             Err(Refusal::NoStandby) => Err(ErrorCode::NoStandby),
             Err(Refusal::AcceptedUnreplicated) => Err(ErrorCode::Unprotected),
             Err(Refusal::RosterFull) => Err(ErrorCode::RosterFull),

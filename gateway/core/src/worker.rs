@@ -13,7 +13,7 @@
 //!
 //! | part | state |
 //! |---|---|
-//! | `Clients` | sockets, sessions, outboxes, the budget, the accounts of work, the standings of users |
+//! | `Clients` | sockets, sessions, outboxes, the budget, the accounts of work, the revocations of users |
 //! | `Timers`, `Moving` | when each client is due; recent traffic |
 //! | `Channels` | subscriptions, waiting broadcasts, `Counting` |
 //! | `Watchlists`, `Presence` | first states of watched users; joins and exits for the edge |
@@ -290,7 +290,7 @@ impl<S: io::Write> Worker<S> {
                 }
             }
             Input::Rules(book) => rules::replace(clients, &mut self.channels, book),
-            Input::Standings(standings) => clients.set_standings(standings),
+            Input::Revocations(revocations) => clients.set_revocations(revocations),
             Input::Move(most, order) => self.moving.move_clients(clients, hub, most, &order),
         }
         self.settle(effects);
@@ -373,14 +373,14 @@ impl<S: io::Write> Worker<S> {
             || self.presence.has_news()
             || self.reports.is_due
             || self.channels.counting.is_large()
-            || self.clients.has_applied_standings()
+            || self.clients.has_applied_revocations()
     }
 
     /// The next input for the edge. Call it only if the edge has room.
     pub fn next_for_edge(&mut self) -> Option<edge::Input> {
-        if let Some(number) = self.clients.take_applied_standings() {
+        if let Some(number) = self.clients.take_applied_revocations() {
             let worker = self.id;
-            return Some(edge::Input::StandingsApplied { worker, number });
+            return Some(edge::Input::RevocationsApplied { worker, number });
         }
         // Channels first: a client can only be a member of a channel that is followed.
         let news = self.channels.next_for_edge(self.id);

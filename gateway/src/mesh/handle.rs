@@ -9,8 +9,8 @@ use proto::error::ErrorCode;
 use proto::id::AppId;
 use proto::inspection::{Answer, Question};
 use proto::message::{CommandKind, QueryAnswer, QueryKind};
+use proto::revocation::{Revocation, RevocationState};
 use proto::shard::ShardId;
-use proto::standing::{Revocation, Standing};
 use proto::time::UnixTime;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::timeout;
@@ -178,22 +178,22 @@ impl Handle {
         self.publish(order).await.map(drop)
     }
 
-    /// Changes the standing of a user. Returns it when it is on disk, and no gateway acts on an earlier
+    /// Changes the revocation state of a user. Returns it when it is on disk, and no gateway acts on an earlier
     /// one any more, or fails after [`DEADLINE`].
     pub(crate) async fn revoke(
         &self,
         user: Authorization<Manage>,
         change: Revocation,
-    ) -> Result<Standing, ErrorCode> {
+    ) -> Result<RevocationState, ErrorCode> {
         let key = user.key().clone();
         let order = user.order(CommandKind::Revoke(change), UnixTime::now());
         let confirmed = async {
             self.publish(order).await?;
-            match self.query(None, QueryKind::Standing { key }).await {
+            match self.query(None, QueryKind::RevocationState { key }).await {
                 // The shard can have lost its state between the two requests.
-                Ok(QueryAnswer::Standing { standing, .. }) if standing.includes(change) => {
-                    Ok(standing)
-                }
+                Ok(QueryAnswer::RevocationState {
+                    revocation_state, ..
+                }) if revocation_state.includes(change) => Ok(revocation_state),
                 Err(ErrorCode::DiskFull) => Err(ErrorCode::DiskFull),
                 _ => Err(ErrorCode::UnknownOutcome),
             }

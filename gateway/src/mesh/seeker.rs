@@ -20,15 +20,15 @@ use tokio::time::MissedTickBehavior;
 
 use super::callers::Callers;
 use super::handle::{Caller, Handle, Mail};
-use super::standings::StandingsOutput;
+use super::revocations::RevocationsOutput;
 use super::{Inboxes, Mesh, Output, TICK};
 use crate::admission::SharedAdmission;
 use crate::budget::Budget;
 use crate::config::{Config, Mode};
 use crate::core::discovery::{Discovery, Effect, Found, Input, Trouble};
 use crate::core::edge::Edge;
+use crate::core::revocations::Revocations;
 use crate::core::shortcut::Shortcut;
-use crate::core::standings::Standings;
 use crate::error::Error;
 use crate::metrics::Metrics;
 use crate::protocol::Frontends;
@@ -41,7 +41,7 @@ pub(crate) struct Seeker {
     inboxes: Inboxes,
     handle: Handle,
     budget: Budget,
-    standings: StandingsOutput,
+    revocations: RevocationsOutput,
 }
 
 impl Seeker {
@@ -90,7 +90,7 @@ impl Seeker {
                 format: watch::Sender::default(),
                 book: watch::Sender::new(Arc::new(config.namespaces.clone().into())),
             },
-            standings: StandingsOutput::new(config.apps.clone()),
+            revocations: RevocationsOutput::new(config.apps.clone()),
             config,
             inboxes,
             handle,
@@ -117,9 +117,9 @@ impl Seeker {
         self.output.book.subscribe()
     }
 
-    /// The standings of users.
-    pub(crate) fn standings(&self) -> watch::Receiver<Arc<Standings>> {
-        self.standings.subscribe()
+    /// The revocations of users.
+    pub(crate) fn revocations(&self) -> watch::Receiver<Arc<Revocations>> {
+        self.revocations.subscribe()
     }
 
     /// Waits for the map. `None`: the gateway was stopped before.
@@ -221,7 +221,7 @@ impl Seeker {
             .with_own_namespaces(config.namespaces.clone());
         self.output.uuid = Some(map.cluster);
         self.output.set_book(edge.rules());
-        self.standings.follow_apps(&mut edge);
+        self.revocations.follow_apps(&mut edge);
         let mesh = Mesh {
             memory: self.budget.part(0),
             config: Arc::new(config),
@@ -232,7 +232,7 @@ impl Seeker {
             book: Arc::clone(edge.rules()),
             edge,
             senders: Senders::of_map(Timestamp::now(), &map),
-            standings: self.standings,
+            revocations: self.revocations,
             callers: Callers::default(),
             frontends: Frontends::default(),
             shortcut: Shortcut::default(),

@@ -13,7 +13,7 @@ pub(crate) struct MeshMetrics {
     pub(crate) malformed: IntCounter,
     pub(crate) refused: IntCounter,
     pub(crate) nodes_silent: IntGauge,
-    pub(crate) standings: IntGauge,
+    pub(crate) revocations: IntGauge,
     pub(crate) foreign_beats: IntCounter,
     pub(crate) interest_restated: IntCounter,
     pub(crate) declared_gone: IntCounter,
@@ -57,7 +57,7 @@ impl MeshMetrics {
             malformed: errors.with_label_values(&[bus, "malformed"]),
             refused: errors.with_label_values(&[bus, "refused"]),
             nodes_silent: registrar.gauge("dunlin_nodes_silent", "Nodes that have been silent for 2 s.")?,
-            standings: registrar.gauge(
+            revocations: registrar.gauge(
                 "dunlin_standings",
                 "Users that are revoked or blocked, or were until recently, in the whole cluster. A gateway without a revocable app has 0.",
             )?,

@@ -5,7 +5,7 @@
 //!     └─ records ─▶ standby ──▶ log of its node ── synced ──▶ the standby confirms
 //! ```
 //!
-//! Only records of durable channels, webhook jobs and standings are written. Without durable channels,
+//! Only records of durable channels, webhook jobs and revocations are written. Without durable channels,
 //! only the answers to revocations wait for the log. The copy of a shard begins with
 //! [`Record::Begin`], which replaces any earlier copy. [`mod@format`] has the bytes,
 //! [`recovery`] turns them into shards again, [`claims`] decides which of these a node gets back,
@@ -101,7 +101,7 @@ pub(crate) fn durable_part(record: &Arc<Record>, namespaces: &Namespaces) -> Opt
             return (keys.is_empty() && namespaces.has_durable()).then(|| Arc::clone(record));
         }
         Record::Branches(_) => return namespaces.has_durable().then(|| Arc::clone(record)),
-        Record::Hook(_) | Record::Standings(_) | Record::Forget { .. } | Record::Shortened(_) => {
+        Record::Hook(_) | Record::Revocations(_) | Record::Forget { .. } | Record::Shortened(_) => {
             return Some(Arc::clone(record));
         }
         // A start closes all epochs of the log.

@@ -5,7 +5,7 @@
 //! | `Channels` | histories, interest, rosters, caches, tombstones | `Appender`, `Members`, `Following` |
 //! | `Gateways` | incarnations, publish tables, who is alive | `Following` |
 //! | `Keys` | idempotency keys | `Publishing` |
-//! | `Standings`, `Copies` | revoked and blocked users; the leases of gateways on them | `Revoking` |
+//! | `Revocations`, `Copies` | revoked and blocked users; the leases of gateways on them | `Revoking` |
 //! | `Presence` | grace periods, how far rosters are known | |
 //! | `Counting` | when subscriber counts are sent | |
 //! | `Hooks` | webhook jobs and doubts | `Webhooks` |
@@ -54,11 +54,11 @@ pub mod record;
 mod replaying;
 pub mod replication;
 mod requests;
+mod revocations;
 mod revoking;
 pub mod roster;
 mod rosters;
 mod snapshot;
-mod standings;
 pub mod tombstones;
 pub mod work;
 
@@ -97,9 +97,9 @@ use hooks::{Hooks, Webhooks};
 use idempotency::Keys;
 use presence::{Members, Presence};
 use replication::{Leases, Replication};
+use revocations::Revocations;
 use revoking::{Copies, Revoking};
 use rosters::MemberRef;
-use standings::Standings;
 use work::Work;
 
 /// What happens to a shard.
@@ -203,7 +203,7 @@ pub struct Shard {
     channels: Channels,
     gateways: Gateways,
     keys: Keys,
-    standings: Standings,
+    revocations: Revocations,
     copies: Copies,
     capacity: Capacity,
     presence: Presence,
@@ -228,7 +228,7 @@ impl Shard {
             channels: Channels::new(namespaces),
             gateways: Gateways::default(),
             keys: Keys::default(),
-            standings: Standings::default(),
+            revocations: Revocations::default(),
             copies: Copies::default(),
             capacity: Capacity::default(),
             presence: Presence::default(),
@@ -420,7 +420,7 @@ impl Shard {
         self.channels
             .expire(now, knows_interest, &mut self.replication, quota);
         self.keys.expire(now, quota);
-        self.standings.expire(now);
+        self.revocations.expire(now);
         self.presence
             .remove_orphans(now, &self.gateways.census, &self.channels.rosters);
         while let Some(members) =

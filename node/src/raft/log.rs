@@ -228,7 +228,7 @@ mod tests {
             let number = self.0.fetch_add(1, Ordering::Relaxed);
             let scratch = Scratch::new(&format!("log-suite-{number}"));
             let mut log = log(&scratch);
-            let snapshots = Snapshots::open(log.store.clone()).unwrap();
+            let (snapshots, applied) = Snapshots::open(log.store.clone()).unwrap();
             // The suite removes entries without a snapshot, for which the log would wait.
             let other = Scratch::new(&format!("log-suite-snapshot-{number}"));
             let (covering, mut all) = Snapshots::open(Store::open(&other.0).unwrap()).unwrap();
@@ -236,7 +236,7 @@ mod tests {
             covering.save(&all).unwrap();
             log.snapshot = covering.reach();
             let shown = tokio::sync::watch::Sender::default();
-            let state = State::new(snapshots, shown, log.metrics.clone());
+            let state = State::new(snapshots, applied, shown, log.metrics.clone());
             Ok((scratch, log, state))
         }
     }

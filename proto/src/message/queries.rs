@@ -10,8 +10,8 @@ use crate::format::Format;
 use crate::id::{AppId, ConnectionId};
 use crate::presence::{MembersPage, RosterPage, User};
 use crate::publication::Publication;
+use crate::revocation::RevocationState;
 use crate::shard::{Fence, ShardId};
-use crate::standing::Standing;
 
 /// A question to the owner of a shard.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -68,9 +68,10 @@ pub enum QueryKind {
     },
     /// A page of the history of a channel. Since format 2.
     Read(Read),
-    /// The standing of a user. The answer waits until no gateway can act on an earlier one. Since
+    /// The revocation state of a user. The answer waits until no gateway can act on an earlier one. Since
     /// format 3.
-    Standing {
+    #[serde(rename = "standing")]
+    RevocationState {
         /// The channel of the user.
         key: ChannelKey,
     },
@@ -81,7 +82,7 @@ impl QueryKind {
     pub fn format(&self) -> Format {
         match self {
             Self::Read(read) if matches!(read.from, ReadFrom::Delivered(_)) => Format::Three,
-            Self::Standing { .. } => Format::Three,
+            Self::RevocationState { .. } => Format::Three,
             Self::Members { .. } | Self::Read(_) => Format::Two,
             Self::Roster { key, .. } | Self::Channel { key } | Self::Cached { key } => {
                 key.channel.format()
@@ -97,7 +98,7 @@ impl QueryKind {
             | Self::Members { key, .. }
             | Self::Channel { key }
             | Self::Cached { key }
-            | Self::Standing { key }
+            | Self::RevocationState { key }
             | Self::Read(Read { key, .. }) => Some(key),
             Self::Channels { .. } => None,
         }
@@ -125,12 +126,14 @@ pub enum QueryAnswer {
     Channels(ChannelsPage),
     /// To [`QueryKind::Read`].
     History(HistoryPage),
-    /// To [`QueryKind::Standing`].
-    Standing {
+    /// To [`QueryKind::RevocationState`].
+    #[serde(rename = "standing")]
+    RevocationState {
         /// The owner's fence.
         fence: Fence,
         /// What all gateways act on.
-        standing: Standing,
+        #[serde(rename = "standing")]
+        revocation_state: RevocationState,
     },
 }
 
@@ -213,7 +216,7 @@ impl QueryAnswer {
                     .sum()
             }
             Self::History(page) => page.messages.iter().map(|(_, it)| it.bytes()).sum(),
-            Self::Channel(_) | Self::Standing { .. } => 0,
+            Self::Channel(_) | Self::RevocationState { .. } => 0,
         }
     }
 
@@ -223,7 +226,7 @@ impl QueryAnswer {
             Self::Roster(page) => page.fence,
             Self::Members(page) => page.fence,
             Self::Channel(attendance) => attendance.fence,
-            Self::Cached { fence, .. } | Self::Standing { fence, .. } => *fence,
+            Self::Cached { fence, .. } | Self::RevocationState { fence, .. } => *fence,
             Self::Channels(page) => page.fence,
             Self::History(page) => page.fence,
         }

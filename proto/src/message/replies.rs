@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{CachedEvent, LinkKind, QueryAnswer, StandingChanges};
+use super::{CachedEvent, LinkKind, QueryAnswer, RevocationChanges};
 use crate::channel::ChannelKey;
 use crate::id::{Incarnation, NodeRef};
 use crate::inspection::Answer;
@@ -120,8 +120,9 @@ pub enum Reply {
         /// sent.
         next: u64,
     },
-    /// To [`Request::Standings`](super::Request::Standings), or after a change.
-    Standings(StandingChanges),
+    /// To [`Request::Revocations`](super::Request::Revocations), or after a change.
+    #[serde(rename = "standings")]
+    Revocations(RevocationChanges),
     /// To [`Request::Renew`](super::Request::Renew).
     Renewed(super::RenewedLeases),
     /// Format 4: the members of a channel that exceeds its list, or just did.
@@ -249,8 +250,9 @@ pub enum Refusal {
     RosterFull,
     /// The channel is durable, and the owner cannot write to its disk.
     DiskFull,
-    /// The shard has no room for the standing of another user of this app. Since format 3.
-    StandingsFull,
+    /// The shard has no room for the revocation state of another user of this app. Since format 3.
+    #[serde(rename = "standings_full")]
+    RevocationsFull,
     /// The answer to a join or a query has more content than the request allows. A join is
     /// registered all the same. Since format 4.
     TooLarge {

@@ -3,7 +3,7 @@
 use serde::ser::SerializeStruct;
 use serde::{Deserialize, Serialize, Serializer};
 
-use super::{CopyStandings, Query, ReadShared, Repair};
+use super::{CopyRevocations, Query, ReadShared, Repair};
 use crate::channel::ChannelKey;
 use crate::compat::PublishWire;
 use crate::content::Content;
@@ -11,8 +11,8 @@ use crate::id::{ConnectionId, GatewayRef};
 use crate::inspection::Question;
 use crate::position::Position;
 use crate::presence::Member;
+use crate::revocation::Revocation;
 use crate::shard::{Fence, ShardId};
-use crate::standing::Revocation;
 use crate::time::UnixTime;
 
 /// Requests of a gateway to one node, collected while the previous message was sent.
@@ -71,8 +71,9 @@ pub enum Request {
     NoMembersExcept(NoMembersExcept),
     /// Start or stop to rely on the node's shared link.
     ReadShared(ReadShared),
-    /// Ask for the standings of users, and for a lease on them.
-    Standings(CopyStandings),
+    /// Ask for the revocations of users, and for a lease on them.
+    #[serde(rename = "standings")]
+    Revocations(CopyRevocations),
     /// Format 4: renew many such leases.
     Renew(super::RenewLeases),
 }
@@ -91,7 +92,7 @@ impl Request {
             Self::Exit(exit) => Some(exit.place.fence),
             Self::MembersComplete(stated) => Some(stated.place.fence),
             Self::Query(query) => Some(query.fence),
-            Self::Standings(copy) => Some(copy.fence),
+            Self::Revocations(copy) => Some(copy.fence),
             Self::Map { .. }
             | Self::Inspect { .. }
             | Self::Repair(_)
@@ -156,7 +157,7 @@ pub enum CommandKind {
     Probe(u64),
     /// Appends [`Body::Clear`](crate::publication::Body::Clear). Since format 2.
     ClearHistory,
-    /// Changes the standing of the channel's user. Since format 3.
+    /// Changes the revocation state of the channel's user. Since format 3.
     Revoke(Revocation),
 }
 

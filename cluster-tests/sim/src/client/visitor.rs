@@ -100,7 +100,7 @@ pub struct Visitor {
 }
 
 impl Visit {
-    /// Its session. The routes check no standing here, as if each revocation came just after their check.
+    /// Its session. The routes check no revocation state here, as if each revocation came just after their check.
     pub fn session(&self, book: &RuleBook) -> NewClient {
         let app = Arc::new(app());
         let session = match self.protocol {

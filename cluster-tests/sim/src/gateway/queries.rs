@@ -1,5 +1,5 @@
 //! The queries of a gateway's shell to owners: pages for backends and for rewinds, the presence for
-//! Centrifuge clients, and standings. Equal reads do not share a query here.
+//! Centrifuge clients, and revocations. Equal reads do not share a query here.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -18,8 +18,8 @@ use proto::channel::ChannelKey;
 use proto::error::ErrorCode;
 use proto::message::{HistoryPage, QueryAnswer, QueryKind, Read, ReadFrom};
 use proto::position::{Offset, Position};
+use proto::revocation::Revocation;
 use proto::rules::RuleBook;
-use proto::standing::Revocation;
 use proto::time::{Timestamp, UnixTime};
 
 use crate::client::{crowd, visitor};
@@ -38,7 +38,7 @@ pub enum Query {
     Rewind(WorkerId, Rewinder),
     Presence(WorkerId, Lookup, ChannelKey),
     /// A backend waits until all gateways act on its change.
-    Standing(Call, Revocation),
+    RevocationState(Call, Revocation),
 }
 
 #[derive(Debug, Default)]
@@ -64,7 +64,7 @@ impl Queries {
                 key: key.clone(),
                 after: None,
             },
-            Query::Standing(call, _) => QueryKind::Standing {
+            Query::RevocationState(call, _) => QueryKind::RevocationState {
                 key: visitor::channel_of(call.user),
             },
         };
@@ -130,8 +130,8 @@ impl Queries {
                 self.answers
                     .push((now, worker, Input::Answer(lookup, answer)));
             }
-            (Query::Standing(call, change), result) => {
-                let is_done = matches!(result, Ok(QueryAnswer::Standing { standing, .. }) if standing.includes(change));
+            (Query::RevocationState(call, change), result) => {
+                let is_done = matches!(result, Ok(QueryAnswer::RevocationState { revocation_state, .. }) if revocation_state.includes(change));
                 let error = (!is_done).then_some(ErrorCode::UnknownOutcome);
                 facts.push(RevocationFact::Answered(call, error).into());
             }

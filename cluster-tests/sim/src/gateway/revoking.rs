@@ -1,11 +1,11 @@
 //! What a gateway's shell does for the app that revokes tokens: it performs the calls of the backend,
-//! and passes the standings on.
+//! and passes the revocations on.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
 use gateway_core::edge::Input;
-use gateway_core::standings::Standings;
+use gateway_core::revocations::Revocations;
 use gateway_core::token::{self, Purpose};
 use gateway_core::uplink::{Action, Order, Ticket};
 use gateway_core::worker;
@@ -14,7 +14,7 @@ use proto::content::Content;
 use proto::error::ErrorCode;
 use proto::format::Format;
 use proto::message::CommandKind;
-use proto::standing::{Revocation, RevokeRequest, SECS_MAX};
+use proto::revocation::{Revocation, RevokeRequest, SECS_MAX};
 use proto::time::{Timestamp, UnixTime};
 
 use super::queries::Query;
@@ -39,8 +39,8 @@ pub enum RevocableInput {
 
 #[derive(Debug, Default)]
 pub(super) struct Revoking {
-    /// The standings that the workers have.
-    at_workers: Arc<Standings>,
+    /// The revocations that the workers have.
+    at_workers: Arc<Revocations>,
     /// The calls whose commands are not answered yet.
     calls: HashMap<Ticket, (Call, Revocation)>,
 }
@@ -51,9 +51,9 @@ impl Gateway {
         if let Stage::Serving(serving) = &mut self.stage
             && self.setup.features.has(Feature::Revocation)
         {
-            serving.edge.want_standings(now, true);
+            serving.edge.want_revocations(now, true);
             serving.edge.set_clock(now, || wall);
-            serving.pass_standings(out);
+            serving.pass_revocations(out);
         }
     }
 
@@ -64,7 +64,7 @@ impl Gateway {
 
     /// Whether it lacks the lease on a shard.
     pub fn has_lapsed(&self) -> bool {
-        matches!(&self.stage, Stage::Serving(serving) if serving.edge.standings().lapsed() > 0)
+        matches!(&self.stage, Stage::Serving(serving) if serving.edge.revocations().lapsed() > 0)
     }
 }
 
@@ -94,7 +94,7 @@ impl Serving {
                 if let Some(token) = credential.map(visitor::token) {
                     let grant = token::verify_for(Purpose::App, &app, &|_| None, &token, wall);
                     let grant = grant.expect("the token is valid");
-                    self.edge.standings().admit(&app, &grant, now).ok()?;
+                    self.edge.revocations().admit(&app, &grant, now).ok()?;
                     trace.add(RevocationFact::Performed(secret).into());
                 }
                 let content = Content::new("say", visitor::data(secret));
@@ -134,7 +134,7 @@ impl Serving {
         Some(Input::Publish { ticket, order })
     }
 
-    /// If this is the answer to the command of a call, the query for the standing follows.
+    /// If this is the answer to the command of a call, the query for the revocation state follows.
     pub(super) fn commanded(
         &mut self,
         now: Timestamp,
@@ -147,19 +147,19 @@ impl Serving {
         if error.is_some() || self.mistake == Some(Mistake::RevokedAtOnce) {
             out.facts.push(RevocationFact::Answered(call, error).into());
         } else {
-            let query = Query::Standing(call, change);
+            let query = Query::RevocationState(call, change);
             self.queries.planned.push((now, query));
         }
     }
 
-    /// Gives the workers the standings of the edge, if those have changed.
-    pub(super) fn pass_standings(&mut self, out: &mut Outgoing) {
-        let standings = self.edge.standings();
+    /// Gives the workers the revocations of the edge, if those have changed.
+    pub(super) fn pass_revocations(&mut self, out: &mut Outgoing) {
+        let revocations = self.edge.revocations();
         let known = &mut self.revoking.at_workers;
-        if !Arc::ptr_eq(known, standings) {
-            *known = Arc::clone(standings);
+        if !Arc::ptr_eq(known, revocations) {
+            *known = Arc::clone(revocations);
             for worker in &mut self.workers {
-                worker.push(worker::Input::Standings(Arc::clone(standings)));
+                worker.push(worker::Input::Revocations(Arc::clone(revocations)));
                 out.woken.insert(worker.id);
             }
         }
@@ -167,10 +167,10 @@ impl Serving {
 }
 
 impl Revoking {
-    /// Workers begin with the same empty standings as a new edge.
-    pub(super) fn new(standings: &Arc<Standings>) -> Self {
+    /// Workers begin with the same empty revocations as a new edge.
+    pub(super) fn new(revocations: &Arc<Revocations>) -> Self {
         Self {
-            at_workers: Arc::clone(standings),
+            at_workers: Arc::clone(revocations),
             ..Self::default()
         }
     }

@@ -97,7 +97,7 @@ impl Serving {
             mistake,
             database: Database::new(me.incarnation.0, mistake),
             filter: Filter::default(),
-            revoking: Revoking::new(edge.standings()),
+            revoking: Revoking::new(edge.revocations()),
             edge,
             workers: (0..WORKERS as u8)
                 .map(|number| Worker::new(number, me.clone(), now, setup, &book))

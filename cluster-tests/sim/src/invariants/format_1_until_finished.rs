@@ -6,7 +6,7 @@ use crate::coverage::Case;
 use crate::trace::{Fact, Trace};
 
 /// What an owner sends at the request of a gateway, which can learn of a new format before the owner.
-pub const STANDINGS: &str = "standings";
+pub const REVOCATIONS: &str = "revocations";
 
 pub fn check(trace: &Trace) -> Verdict {
     let mut is_finished = false;
@@ -17,7 +17,7 @@ pub fn check(trace: &Trace) -> Verdict {
                 ..
             } => is_finished = true,
             Fact::TooNew {
-                what: STANDINGS, ..
+                what: REVOCATIONS, ..
             } if is_finished => _ = trace.count(Case::ExcusedRevocationAtLaggingOwner),
             Fact::TooNew { process, what } => {
                 return broken(

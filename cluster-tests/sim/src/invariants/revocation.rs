@@ -21,7 +21,7 @@ struct Promise {
     call: Call,
     /// The entry of the answer.
     entry: usize,
-    /// Whether its shard has lost its standings since.
+    /// Whether its shard has lost its revocations since.
     may_be_lost: bool,
 }
 
@@ -87,7 +87,7 @@ pub fn nothing_after_revocation(trace: &Trace) -> Verdict {
             Change::Unblock => false,
         };
         let mut earlier = promises.iter().filter(|it| it.entry < sent[&secret].0);
-        let is_excused = |it: &Promise| it.may_be_lost && trace.count(Case::ExcusedLostStanding);
+        let is_excused = |it: &Promise| it.may_be_lost && trace.count(Case::ExcusedLostRevocation);
         if let Some(promise) =
             earlier.find(|it| it.call.user == user && bars(it.call) && !is_excused(it))
         {
@@ -107,7 +107,7 @@ pub fn revocation_is_answered(trace: &Trace) -> Verdict {
             Fact::Settled => is_settled = true,
             Fact::Serves { shard, .. } => drop(served_since.insert(shard, now)),
             Fact::Revocation(RevocationFact::Lapsed(gateway)) => {
-                return broken(entry, format!("g{gateway} lacks a lease on standings"));
+                return broken(entry, format!("g{gateway} lacks a lease on revocations"));
             }
             Fact::Revocation(RevocationFact::Requested(call)) if is_settled => {
                 probe = Some((call, now));

@@ -10,18 +10,18 @@ impl NodeMistake {
     /// Changes the records for a standby.
     pub fn lose_replicated(&self, records: &mut [Arc<Record>]) {
         self.lose_clears(Mistake::ClearNotReplicated, records);
-        self.lose_standings(Mistake::StandingsNotReplicated, records);
+        self.lose_revocations(Mistake::RevocationsNotReplicated, records);
     }
 
     /// Changes the records for a log.
     pub fn lose_written(&self, records: &mut [Arc<Record>]) {
         self.lose_clears(Mistake::ClearNotWritten, records);
-        self.lose_standings(Mistake::StandingsNotWritten, records);
+        self.lose_revocations(Mistake::RevocationsNotWritten, records);
     }
 
-    fn lose_standings(&self, mistake: Mistake, records: &mut [Arc<Record>]) {
+    fn lose_revocations(&self, mistake: Mistake, records: &mut [Arc<Record>]) {
         for record in records.iter_mut().filter(|_| self.is(mistake)) {
-            if let Record::Standings(users) = Arc::make_mut(record) {
+            if let Record::Revocations(users) = Arc::make_mut(record) {
                 users.clear();
             }
         }

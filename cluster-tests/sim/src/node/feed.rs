@@ -58,7 +58,7 @@ impl Subscriber {
             ToWorker::Demand(demand) => Input::Demand(demand.clone()),
             ToWorker::Dropped(fed) => Input::Dropped(fed.clone()),
             ToWorker::Forget(_)
-            | ToWorker::StandingsUnknown
+            | ToWorker::RevocationsUnknown
             | ToWorker::Write(..)
             | ToWorker::Offer(_) => return,
         });

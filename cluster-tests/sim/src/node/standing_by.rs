@@ -23,7 +23,7 @@ use proto::time::{Timestamp, UnixTime};
 use super::inheriting::{Inheritance, note_records};
 use super::{Node, Outgoing, WORKERS, Worker};
 use crate::coverage::Case;
-use crate::invariants::format_1_until_finished::STANDINGS;
+use crate::invariants::format_1_until_finished::REVOCATIONS;
 use crate::mistakes::Mistake;
 use crate::trace::{Fact, Process, Trace};
 use crate::workload::{self, order_of};
@@ -431,8 +431,9 @@ impl Node {
                     "a new kind of record",
                     trace,
                 );
-                let is_standing = |record: &Arc<Record>| matches!(**record, Record::Standings(_));
-                self.check_format(part.records.iter().any(is_standing), STANDINGS, trace);
+                let is_revocation =
+                    |record: &Arc<Record>| matches!(**record, Record::Revocations(_));
+                self.check_format(part.records.iter().any(is_revocation), REVOCATIONS, trace);
                 note_records(&part.records, trace);
                 if let Some(proposal) = self.mistake.recruited(&self.agreed, to, part) {
                     let input = replicator::Input::Shard(ToReplicator::Propose(proposal));

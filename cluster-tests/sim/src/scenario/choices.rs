@@ -71,7 +71,7 @@ pub const IMPOSSIBLE: &[(&[&str], &[&str], &str)] = &[
     (
         &["log=no channel"],
         &["ack Disk"],
-        "this log has only webhooks and standings",
+        "this log has only webhooks and revocations",
     ),
     (
         &["log=all"],

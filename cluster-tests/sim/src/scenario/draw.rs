@@ -111,7 +111,7 @@ fn draw_features(random: &mut Random, constraints: &Constraints) -> Vec<Feature>
             Feature::Revocation
                 if constraints
                     .mistake
-                    .is_some_and(|it| !it.concerns_standings()) =>
+                    .is_some_and(|it| !it.concerns_revocations()) =>
             {
                 0
             }

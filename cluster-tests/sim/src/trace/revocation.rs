@@ -21,7 +21,7 @@ pub enum Change {
 pub struct Call {
     pub number: u32,
     pub user: User,
-    /// The shard of the user's standing.
+    /// The shard of the user's revocation state.
     pub shard: u16,
     pub change: Change,
 }

@@ -55,8 +55,8 @@ fn world(mistake: Mistake, seed: u64) -> Scenario {
         ClearNotWritten => (&[History], &[PowerCut]),
         ConnectionExitLost => (&[Centrifuge, Members], &[]),
         RevokedAtOnce | AppliedNotReported => (&[Revocation], &[]),
-        StandingsNotReplicated => (&[Revocation], &[NodeCrash]),
-        StandingsNotWritten => (&[Revocation], &[PowerCut]),
+        RevocationsNotReplicated => (&[Revocation], &[NodeCrash]),
+        RevocationsNotWritten => (&[Revocation], &[PowerCut]),
         _ => (&[], &[]),
     };
     let mut scenario = Scenario::draw(
@@ -577,20 +577,23 @@ fn a_revocation_that_does_not_wait_for_gateways_is_found() {
 }
 
 #[test]
-fn a_standby_without_standings_is_found() {
+fn a_standby_without_revocations_is_found() {
     breaks(
-        Mistake::StandingsNotReplicated,
+        Mistake::RevocationsNotReplicated,
         &["nothing_after_revocation"],
     );
 }
 
 #[test]
-fn a_log_without_standings_is_found() {
-    breaks(Mistake::StandingsNotWritten, &["nothing_after_revocation"]);
+fn a_log_without_revocations_is_found() {
+    breaks(
+        Mistake::RevocationsNotWritten,
+        &["nothing_after_revocation"],
+    );
 }
 
 #[test]
-fn a_worker_that_confirms_no_standings_is_found() {
+fn a_worker_that_confirms_no_revocations_is_found() {
     breaks(Mistake::AppliedNotReported, &["revocation_is_answered"]);
 }
 

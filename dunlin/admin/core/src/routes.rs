@@ -3,7 +3,7 @@
 
 mod declaration;
 
-use proto::standing::SECS_MAX;
+use proto::revocation::SECS_MAX;
 use proto::webhook::{JobFilter, JobState};
 use schemars::{JsonSchema, SchemaGenerator, json_schema};
 

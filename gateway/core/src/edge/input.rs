@@ -155,8 +155,8 @@ pub enum Input {
         /// The question.
         question: Question,
     },
-    /// A worker has closed the connections that a snapshot of the standings bars.
-    StandingsApplied {
+    /// A worker has closed the connections that a snapshot of the revocations bars.
+    RevocationsApplied {
         /// The worker.
         worker: WorkerId,
         /// The number of the snapshot.

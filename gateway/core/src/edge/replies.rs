@@ -7,7 +7,7 @@ use proto::error::ErrorCode;
 use proto::id::{ClusterUuid, Incarnation, NodeRef};
 use proto::message::{
     JoinResult, MissedPublications, NodeBeat, PublishResult, Published, QueryAnswer, Refusal,
-    Replies, Reply, Request, Since, StandingChanges, Subscribers,
+    Replies, Reply, Request, RevocationChanges, Since, Subscribers,
 };
 use proto::shard::{Fence, MapUpdate, ShardId};
 use proto::time::Timestamp;
@@ -82,7 +82,7 @@ impl Edge {
                 }
                 Reply::Attendance(sums) => self.attendance(now, &sums, effects),
                 Reply::Queried { id, result } => self.queried(now, from, id, result, effects),
-                Reply::Standings(changes) => self.standing_changes(now, from, changes, effects),
+                Reply::Revocations(changes) => self.revocation_changes(now, from, changes, effects),
                 Reply::Renewed(renewed) => self.copying.renewed(now, &renewed),
                 Reply::Unrepairable { below, link } => {
                     self.unrepairable(now, &from.id, link, below, effects)
@@ -369,11 +369,11 @@ impl Edge {
     }
 
     /// The leases of an earlier owner stay valid until they end, but it grants no more.
-    fn standing_changes(
+    fn revocation_changes(
         &mut self,
         now: Timestamp,
         from: &NodeRef,
-        changes: StandingChanges,
+        changes: RevocationChanges,
         effects: &mut Vec<Effect>,
     ) {
         let (shard, fence) = (changes.shard, changes.fence);

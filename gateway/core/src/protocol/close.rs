@@ -38,7 +38,7 @@ pub enum CloseReason {
     /// The backend has blocked the client's user.
     Blocked,
     /// The gateway cannot tell whether the client's token is revoked.
-    StandingUnknown,
+    RevocationUnknown,
     /// The client's user has too many connections.
     UserLimit,
     /// The key of the client's token is not known yet.
@@ -82,7 +82,7 @@ impl CloseReason {
         Self::TokenExpired,
         Self::TokenRevoked,
         Self::Blocked,
-        Self::StandingUnknown,
+        Self::RevocationUnknown,
         Self::UserLimit,
         Self::KeysUnavailable,
         Self::OverCapacity,
@@ -114,7 +114,7 @@ impl CloseReason {
             Self::TokenExpired => "token_expired",
             Self::TokenRevoked => "token_revoked",
             Self::Blocked => "blocked",
-            Self::StandingUnknown => "standing_unknown",
+            Self::RevocationUnknown => "standing_unknown",
             Self::UserLimit => "user_limit",
             Self::KeysUnavailable => "keys_unavailable",
             Self::OverCapacity => "slow_consumer",
@@ -147,10 +147,10 @@ impl Close {
         }
     }
 
-    /// The end of a client that has waited too long for the standing of its user.
+    /// The end of a client that has waited too long for the revocation state of its user.
     pub fn standing_unknown() -> Self {
         Self::new(
-            CloseReason::StandingUnknown,
+            CloseReason::RevocationUnknown,
             "no node has confirmed that the user's tokens are not revoked; connect again",
         )
     }

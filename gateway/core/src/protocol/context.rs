@@ -271,7 +271,7 @@ impl Context<'_> {
         self.output.take_was_blocked()
     }
 
-    /// Whether all output except keep-alives waits, because the standing of the user is not known.
+    /// Whether all output except keep-alives waits, because the revocation state of the user is not known.
     pub fn is_suspended(&self) -> bool {
         self.output.is_suspended()
     }

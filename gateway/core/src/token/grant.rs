@@ -7,7 +7,7 @@ use proto::app::issuer::Issuer;
 use proto::app::template::Template;
 use proto::channel::ChannelName;
 use proto::presence::User;
-use proto::standing::AHEAD_SECS_MAX;
+use proto::revocation::AHEAD_SECS_MAX;
 use proto::time::UnixTime;
 use serde_json::{Value, json};
 

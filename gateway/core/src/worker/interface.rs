@@ -22,7 +22,7 @@ use crate::history::Rewound;
 use crate::limits::Limiter;
 use crate::output::Sent;
 use crate::protocol::{Farewell, Opaque, RequestId, Transport};
-use crate::standings::Standings;
+use crate::revocations::Revocations;
 use crate::step::Step;
 use crate::uplink::Order;
 use crate::work::Work;
@@ -98,8 +98,8 @@ pub enum Input {
     Announcement(Opaque),
     /// The rules of channels have changed.
     Rules(Arc<RuleBook>),
-    /// The standings of users, or the leases on them, have changed. No snapshot may be left out.
-    Standings(Arc<Standings>),
+    /// The revocations of users, or the leases on them, have changed. No snapshot may be left out.
+    Revocations(Arc<Revocations>),
     /// Move this many clients to other gateways, if there are so many that can be moved.
     Move(usize, Arc<MoveOrder>),
 }

@@ -56,7 +56,7 @@ fn grace_after(label: &str) -> Option<Duration> {
             | R::Restarting
             | R::Rebalanced
             | R::TokenExpired
-            | R::StandingUnknown
+            | R::RevocationUnknown
             | R::KeysUnavailable
             | R::Unacknowledged
             | R::OverCapacity,

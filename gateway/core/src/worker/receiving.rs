@@ -177,7 +177,7 @@ impl<S: io::Write> Reader<'_, S> {
         account.is_some_and(Account::has_held)
     }
 
-    /// Whether the next command waits: for the session, for earlier work, for a standing, or for the message rate.
+    /// Whether the next command waits: for the session, for earlier work, for a revocation state, or for the message rate.
     fn must_wait(&mut self) -> bool {
         self.clients.check_lease(self.index);
         if self.clients.must_wait(self.index) {

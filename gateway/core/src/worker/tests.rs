@@ -28,8 +28,8 @@ mod moving;
 mod orders;
 mod panics;
 mod readers;
+mod revocations;
 mod rules;
-mod standings;
 mod users;
 
 pub(crate) const NOW: Timestamp = Timestamp(5_000_000);

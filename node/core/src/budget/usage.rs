@@ -16,7 +16,7 @@ pub enum Kind {
     Repair,
     /// Publications of durable channels, unless they count as [`Self::Repair`].
     Durable,
-    /// Idempotency keys, and the standings of users.
+    /// Idempotency keys, and the revocations of users.
     Keys,
     /// The last events of cache channels.
     Cache,

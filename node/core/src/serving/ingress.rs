@@ -6,8 +6,8 @@ use proto::deliveries::{DeliveryDetails, GatewayDeliveries};
 use proto::id::{ClusterUuid, GatewayRef, Incarnation, NodeId, NodeRef};
 use proto::inspection::Question;
 use proto::message::{
-    CopyStandings, GatewayBeat, KnownStandings, NodeBeat, RenewLeases, Reply, Request, Requests,
-    ShardCounts,
+    CopyRevocations, GatewayBeat, KnownRevocations, NodeBeat, RenewLeases, Reply, Request,
+    Requests, ShardCounts,
 };
 use proto::namespace::Namespaces;
 use proto::payload::PayloadLimit;
@@ -161,10 +161,10 @@ impl Ingress {
                 }
                 Request::Renew(RenewLeases { shards, asked_at }) => {
                     for shard in shards.iter().take_while(|it| it.0 < map.sharding.count) {
-                        let request = Request::Standings(CopyStandings {
+                        let request = Request::Revocations(CopyRevocations {
                             shard,
                             fence: Fence(0),
-                            known: KnownStandings::Confirmed,
+                            known: KnownRevocations::Confirmed,
                             applied: 0,
                             asked_at,
                         });

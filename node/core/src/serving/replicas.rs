@@ -91,8 +91,8 @@ pub struct Replicas {
     owners: BTreeMap<NodeRef, Owner>,
     /// Entries that are still to be written. `None`: the node writes no log.
     unwritten: Option<Vec<Entry>>,
-    /// Whether a replica has had standings, which need the log.
-    has_had_standings: bool,
+    /// Whether a replica has had revocations, which need the log.
+    has_had_revocations: bool,
     is_disk_full: bool,
     refused_apps: Refused,
     changed_memory: usize,
@@ -164,7 +164,7 @@ impl Replicas {
             rests: false,
             owners: BTreeMap::new(),
             unwritten: None,
-            has_had_standings: false,
+            has_had_revocations: false,
             is_disk_full: false,
             refused_apps: Refused::None,
             changed_memory: 0,
@@ -205,7 +205,7 @@ impl Replicas {
             }
             shard.write_in(self.agreed.format);
             shard.close_epochs(self.agreed.format);
-            self.has_had_standings |= shard.has_standings();
+            self.has_had_revocations |= shard.has_revocations();
             let mut replica = Replica::new(self.me.clone(), fence, 0, shard);
             // An earlier incarnation of this node may have sent an echo until just now.
             replica.waits_until = waits.then(|| may_serve_from(now));
@@ -614,7 +614,7 @@ impl Replicas {
                     Record::Release(held) => replica.released = Some(held.clone()),
                     Record::Whole if replica.is_filling => replica.is_filling = false,
                     Record::Whole => replica.has_unreplicated = true,
-                    Record::Standings(_) => self.has_had_standings = true,
+                    Record::Revocations(_) => self.has_had_revocations = true,
                     Record::Sync(number) => echo.synced.push(SyncReport {
                         shard,
                         fence,

@@ -46,7 +46,7 @@ pub enum Input<'a> {
         agreed: &'a Arc<Agreed>,
         /// The index of the last entry.
         applied: u64,
-        /// Whether the log is needed: for webhook jobs, or for standings.
+        /// Whether the log is needed: for webhook jobs, or for revocations.
         needs_log: bool,
     },
     /// An effect of a shard that this node owns.
@@ -435,7 +435,7 @@ impl Replicator {
 
     /// The records go to the log first, so that the confirmations of an echo can wait for them.
     fn pass_on_replicas(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
-        if self.replicas.has_had_standings() && self.log != LogUse::None {
+        if self.replicas.has_had_revocations() && self.log != LogUse::None {
             self.replicas.use_disk(now);
         }
         let entries = self.replicas.take_unwritten();

@@ -23,7 +23,7 @@ pub fn route(sharding: &Sharding, request: &Request) -> Route {
         Request::Exit(exit) => exit.place.shard,
         Request::MembersComplete(stated) => stated.place.shard,
         Request::Query(query) => query.shard,
-        Request::Standings(copy) => copy.shard,
+        Request::Revocations(copy) => copy.shard,
         Request::Skip(place) => place.shard,
         Request::Join(join) => join.shard,
         Request::Leave(leave) => leave.shard,
@@ -91,7 +91,7 @@ pub fn elsewhere(map: &ShardMap, shard: ShardId, request: &Request) -> Redirect 
             result: Err(refusal),
         },
         // The gateway learns the owner from the map.
-        Request::Standings(_)
+        Request::Revocations(_)
         | Request::RestateEnd(_)
         | Request::Map { .. }
         | Request::Inspect { .. }

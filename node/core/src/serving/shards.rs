@@ -367,8 +367,8 @@ impl Shards {
                 self.handoffs.all(now, || handoff::Input::Tick, effects);
                 self.backlog.expire(now);
                 self.has_proposed_logs = false;
-                if self.served.values().any(|shard| shard.has_standings()) {
-                    self.keep_standings(now, effects);
+                if self.served.values().any(|shard| shard.has_revocations()) {
+                    self.keep_revocations(now, effects);
                 }
             }
         }
@@ -414,8 +414,8 @@ impl Shards {
             self.unsettled.update(id, shard);
             let grown = shard.memory().saturating_sub(before);
             self.changed_memory = self.changed_memory.saturating_add(grown);
-            if shard.has_standings() {
-                self.keep_standings(now, effects);
+            if shard.has_revocations() {
+                self.keep_revocations(now, effects);
             }
         }
     }

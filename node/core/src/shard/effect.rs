@@ -154,8 +154,8 @@ pub enum ToWorker {
     Write(disk::Entry, disk::Receipt),
     /// The node serves a shard from now on.
     Started(ShardId),
-    /// A shard has begun without its earlier state, which may have had standings.
-    StandingsUnknown,
+    /// A shard has begun without its earlier state, which may have had revocations.
+    RevocationsUnknown,
     /// The node no longer serves a shard.
     Stopped(ShardId),
     /// The next owner of a stopped shard has all that this one has published.

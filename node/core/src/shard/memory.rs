@@ -1,4 +1,4 @@
-//! The memory of a shard: the sum of its channels, its idempotency keys and its standings.
+//! The memory of a shard: the sum of its channels, its idempotency keys and its revocations.
 
 use std::sync::Arc;
 
@@ -11,14 +11,14 @@ use crate::budget::{Account, Eviction, Kind, Usage};
 impl Shard {
     /// The memory of the shard, in bytes.
     pub fn memory(&self) -> usize {
-        self.channels.memory() + self.keys.usage().total() + self.standings.usage().total()
+        self.channels.memory() + self.keys.usage().total() + self.revocations.usage().total()
     }
 
     /// Adds the memory of the shard to a sum.
     pub fn measure(&self, sum: &mut Usage) {
         self.channels.measure(sum);
         sum.merge(self.keys.usage());
-        sum.merge(self.standings.usage());
+        sum.merge(self.revocations.usage());
         self.measure_filling(sum);
     }
 
@@ -26,7 +26,7 @@ impl Shard {
     pub fn recount_memory(&self, sum: &mut Usage) {
         self.channels.recount(sum);
         self.keys.recount(sum);
-        self.standings.recount(sum);
+        self.revocations.recount(sum);
         self.measure_filling(sum);
     }
 

@@ -63,7 +63,7 @@ impl<'a> Queries<'a> {
             QueryKind::Read(read) => {
                 QueryAnswer::History(self.page(read).ok_or(Refusal::Overloaded)?)
             }
-            QueryKind::Standing { .. } => unreachable!("its answer waits for gateways"),
+            QueryKind::RevocationState { .. } => unreachable!("its answer waits for gateways"),
         })
     }
 

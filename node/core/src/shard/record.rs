@@ -21,14 +21,14 @@ use proto::message::{CachedEvent, Digest, Idempotency, PublishResult, Published}
 use proto::position::{Epoch, Offset, Position};
 use proto::presence::User;
 use proto::publication::Publication;
+use proto::revocation::UserRevocation;
 use proto::shard::{Fence, ShardId};
-use proto::standing::UserStanding;
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::hooks::outbox::HookRecord;
 
-/// Most bytes of a standing on the wire.
-pub(super) const STANDING_BYTES: usize = 384;
+/// Most bytes of a revocation state on the wire.
+pub(super) const REVOCATION_BYTES: usize = 384;
 
 /// What has changed in one shard.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -171,11 +171,12 @@ pub enum Record {
         /// Their offsets.
         offsets: Range<u64>,
     },
-    /// Format 3: the present standings of some users.
-    Standings(Vec<UserStanding>),
+    /// Format 3: the present revocations of some users.
+    #[serde(rename = "standings")]
+    Revocations(Vec<UserRevocation>),
     /// Format 4: the branch points of the channels and tombstones that have these epochs.
     Branches(Vec<(Epoch, Vec<Position>)>),
-    /// Format 4: the standby reports this number when its log has all earlier standings.
+    /// Format 4: the standby reports this number when its log has all earlier revocations.
     Sync(u64),
     /// Format 4, only in a log: its node has evicted the publications before these offsets.
     Shortened(Vec<(ChannelKey, Offset)>),
@@ -410,7 +411,7 @@ impl Record {
                 }
                 Self::Hook(record) => record.bytes(),
                 Self::Keys(keys) => keys.len() * 64,
-                Self::Standings(users) => users.len() * STANDING_BYTES,
+                Self::Revocations(users) => users.len() * REVOCATION_BYTES,
                 Self::Shortened(firsts) => firsts.len() * FIXED,
                 Self::Closed(epochs) => epochs.len() * 9,
                 Self::Branches(all) => all.iter().map(|(_, points)| 10 + 18 * points.len()).sum(),

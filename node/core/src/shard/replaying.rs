@@ -39,7 +39,7 @@ impl Shard {
                     channels.tombstones.restore(now, piece);
                 }
             }
-            Record::Standings(users) => self.standings.insert(now, users),
+            Record::Revocations(users) => self.revocations.insert(now, users),
             Record::Closed(epochs) => channels.epochs.close(epochs),
             Record::Branches(all) => {
                 for (epoch, points) in all {
@@ -130,7 +130,7 @@ impl Shard {
     pub fn age(&mut self, now: Timestamp, is_served: bool, quota: &mut Quota) {
         self.channels.age(now, is_served, &self.replication, quota);
         self.keys.expire(now, quota);
-        self.standings.expire(now);
+        self.revocations.expire(now);
     }
 
     /// Drops the publish tables of dead gateways at a standby. Because of probes, every gateway

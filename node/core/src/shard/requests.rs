@@ -114,13 +114,13 @@ impl Shard {
                         Ok(Outcome::Skipped)
                     })
                 }
-                Request::Standings(request) => {
+                Request::Revocations(request) => {
                     return Revoking::new(self, now, decisions).copy(from, request);
                 }
                 Request::Query(Query {
                     id,
                     fence,
-                    what: QueryKind::Standing { key },
+                    what: QueryKind::RevocationState { key },
                     ..
                 }) if fence == self.tenure.fence => {
                     return Revoking::new(self, now, decisions).query(from, id, &key);

@@ -1,5 +1,5 @@
-//! The owner's part of a revocation: it changes a standing, sends it to the gateways that have a
-//! lease, and reports when none of them can act on the earlier standing any more.
+//! The owner's part of a revocation: it changes a revocation state, sends it to the gateways that have a
+//! lease, and reports when none of them can act on the earlier revocation state any more.
 //!
 //! A gateway takes a lease only together with all changes before it. So a change has to wait only for
 //! the leases that were granted earlier: until their gateways confirm it, or until they end.
@@ -13,19 +13,20 @@ use proto::channel::ChannelKey;
 use proto::format::Format;
 use proto::id::GatewayRef;
 use proto::message::{
-    CopyStandings, KnownStandings, QueryAnswer, Refusal, RenewedLeases, Reply, StandingChanges,
+    CopyRevocations, KnownRevocations, QueryAnswer, Refusal, RenewedLeases, Reply,
+    RevocationChanges,
 };
 use proto::namespace::Standby;
 use proto::position::{Epoch, Offset, Position};
-use proto::standing::{LEASE, Revocation};
+use proto::revocation::{LEASE, Revocation};
 use proto::time::{Timestamp, UnixTime};
 
 use super::capacity::Capacity;
 use super::effect::Decision;
 use super::outcome::Outcome;
-use super::record::{Record, STANDING_BYTES};
+use super::record::{REVOCATION_BYTES, Record};
 use super::replication::{PendingSync, Replication};
-use super::standings::{Entry, Standings};
+use super::revocations::{Entry, Revocations};
 use super::{Shard, Tenure};
 
 /// For how long an owner counts a lease. Its clock may be 1% fast, and the gateway's 1% slow.
@@ -59,7 +60,7 @@ struct Lease {
     applied: u64,
 }
 
-/// Performs one request about standings.
+/// Performs one request about revocations.
 pub(super) struct Revoking<'a> {
     now: Timestamp,
     tenure: &'a Tenure,
@@ -68,7 +69,7 @@ pub(super) struct Revoking<'a> {
     has_durable: bool,
     asks_for_syncs: bool,
     capacity: &'a Capacity,
-    standings: &'a mut Standings,
+    revocations: &'a mut Revocations,
     copies: &'a mut Copies,
     replication: &'a mut Replication,
     decisions: &'a mut Vec<Decision>,
@@ -82,8 +83,8 @@ impl Copies {
 
 impl Shard {
     /// Whether a user of the shard is revoked or blocked, so that the shard needs the log.
-    pub fn has_standings(&self) -> bool {
-        !self.standings.is_empty()
+    pub fn has_revocations(&self) -> bool {
+        !self.revocations.is_empty()
     }
 
     /// Whether standbys are asked to sync. With durable channels they confirm nothing before that.
@@ -105,14 +106,14 @@ impl<'a> Revoking<'a> {
             has_durable: shard.channels.namespaces.has_durable(),
             asks_for_syncs: shard.asks_for_syncs(),
             capacity: &shard.capacity,
-            standings: &mut shard.standings,
+            revocations: &mut shard.revocations,
             copies: &mut shard.copies,
             replication: &mut shard.replication,
             decisions,
         }
     }
 
-    /// Changes the standing of a user, even if its app has no memory left, or the disk is full. `standby` is the rule of
+    /// Changes the revocation state of a user, even if its app has no memory left, or the disk is full. `standby` is the rule of
     /// the user's channel.
     pub(super) fn revoke(
         mut self,
@@ -124,35 +125,37 @@ impl<'a> Revoking<'a> {
         if standby == Standby::Require && !self.replication.is_protected() {
             return Err(Refusal::NoStandby);
         }
-        let changed = (self.standings).after((self.now, accepted_at), user, change);
-        let changed = changed.ok_or(Refusal::StandingsFull)?;
-        let before = self.standings.revision();
-        self.standings.insert(self.now, [changed.clone()]);
-        self.replication.log(|| Record::Standings(vec![changed]));
+        let changed = (self.revocations).after((self.now, accepted_at), user, change);
+        let changed = changed.ok_or(Refusal::RevocationsFull)?;
+        let before = self.revocations.revision();
+        self.revocations.insert(self.now, [changed.clone()]);
+        self.replication.log(|| Record::Revocations(vec![changed]));
         let changes = self.changes(Some(before), None);
         self.end_leases();
         let push = |to: &GatewayRef| Decision::Reply {
             to: to.clone(),
-            reply: Reply::Standings(changes.clone()),
+            reply: Reply::Revocations(changes.clone()),
         };
         self.decisions.extend(self.copies.leases.keys().map(push));
-        // A standing has no place in the sequence of its channel.
+        // A revocation state has no place in the sequence of its channel.
         Ok(Outcome::Accepted(Position {
             epoch: Epoch(0),
-            offset: Offset(self.standings.revision()),
+            offset: Offset(self.revocations.revision()),
         }))
     }
 
     /// Sends a gateway what it lacks, and grants it a lease. Under another fence, the gateway learns
     /// of this owner and asks again.
-    pub(super) fn copy(mut self, from: &GatewayRef, request: CopyStandings) {
-        if request.known == KnownStandings::Confirmed {
+    pub(super) fn copy(mut self, from: &GatewayRef, request: CopyRevocations) {
+        if request.known == KnownRevocations::Confirmed {
             return self.renew(from, request.asked_at);
         }
         let is_meant = self.tenure.check_fence(request.fence).is_ok();
         let since = match request.known {
-            KnownStandings::Revision(revision) if is_meant => Some(revision),
-            KnownStandings::Digest(digest) if is_meant && digest == self.standings.digest() => None,
+            KnownRevocations::Revision(revision) if is_meant => Some(revision),
+            KnownRevocations::Digest(digest) if is_meant && digest == self.revocations.digest() => {
+                None
+            }
             _ => Some(0),
         };
         let lease = Lease {
@@ -165,7 +168,7 @@ impl<'a> Revoking<'a> {
             self.end_leases();
             self.copies.leases.insert(from.clone(), lease);
         }
-        let reply = Reply::Standings(self.changes(since, Some(request.asked_at)));
+        let reply = Reply::Revocations(self.changes(since, Some(request.asked_at)));
         let to = from.clone();
         self.decisions.push(Decision::Reply { to, reply });
     }
@@ -173,7 +176,7 @@ impl<'a> Revoking<'a> {
     /// Renews the lease of a gateway that has confirmed all changes.
     fn renew(self, from: &GatewayRef, asked_at: u64) {
         let lease = self.copies.leases.get_mut(from);
-        if let Some(lease) = lease.filter(|it| it.applied == self.standings.revision()) {
+        if let Some(lease) = lease.filter(|it| it.applied == self.revocations.revision()) {
             lease.until = self.now + GRANTED_FOR;
             let renewed = RenewedLeases::of(asked_at, [(self.tenure.shard, self.tenure.fence)]);
             let (to, reply) = (from.clone(), Reply::Renewed(renewed));
@@ -181,17 +184,17 @@ impl<'a> Revoking<'a> {
         }
     }
 
-    /// Takes the query for a standing. A repeated query keeps its place.
+    /// Takes the query for a revocation state. A repeated query keeps its place.
     pub(super) fn query(self, from: &GatewayRef, id: u64, user: &ChannelKey) {
         let query = self.copies.queries.entry((from.clone(), id));
         query.or_insert_with(|| PendingQuery {
-            entry: self.standings.get(user),
+            entry: self.revocations.get(user),
             asked_at: self.now,
             sync: (!self.has_durable).then(|| self.replication.sync(self.asks_for_syncs)),
         });
     }
 
-    /// Answers the queries whose standings all gateways act on, and all disks have. A new owner does not know the leases
+    /// Answers the queries whose revocations all gateways act on, and all disks have. A new owner does not know the leases
     /// of earlier owners, and waits until they have ended.
     pub(super) fn answer_queries(self) {
         let now = self.now;
@@ -214,9 +217,12 @@ impl<'a> Revoking<'a> {
         let queries = &mut self.copies.queries;
         queries.retain(|_, query| now.since(query.asked_at) < QUERY_AGE_MAX);
         for ((to, id), query) in queries.extract_if(.., is_over) {
-            let answer = QueryAnswer::Standing {
+            let answer = QueryAnswer::RevocationState {
                 fence: self.tenure.fence,
-                standing: query.entry.map(|entry| entry.standing).unwrap_or_default(),
+                revocation_state: query
+                    .entry
+                    .map(|entry| entry.revocation_state)
+                    .unwrap_or_default(),
             };
             let result = match is_written(&query) {
                 Some(true) => Ok(answer),
@@ -232,13 +238,13 @@ impl<'a> Revoking<'a> {
     }
 
     /// The changes after a revision, as far as they fit into a message.
-    fn changes(&self, since: Option<u64>, asked_at: Option<u64>) -> StandingChanges {
-        let latest = self.standings.revision();
-        let mut changed = self.standings.since(self.now, since.unwrap_or(latest));
-        let most = self.capacity.payload_limit.content() / STANDING_BYTES;
+    fn changes(&self, since: Option<u64>, asked_at: Option<u64>) -> RevocationChanges {
+        let latest = self.revocations.revision();
+        let mut changed = self.revocations.since(self.now, since.unwrap_or(latest));
+        let most = self.capacity.payload_limit.content() / REVOCATION_BYTES;
         let revision = changed.get(most).map_or(latest, |(next, _)| next - 1);
         changed.truncate(most);
-        StandingChanges {
+        RevocationChanges {
             shard: self.tenure.shard,
             fence: self.tenure.fence,
             since,

@@ -132,7 +132,7 @@ impl Shard {
         let wanted: Vec<&NodeRef> = wanted.iter().collect();
         for node in self.replication.want(&wanted) {
             let head = head(self, now, |tombstone| !tombstone.is_unreplicated);
-            let needs_sync = self.has_standings() && self.asks_for_syncs();
+            let needs_sync = self.has_revocations() && self.asks_for_syncs();
             let number = self.replication.syncs();
             if let Some(peer) = self.replication.recruit(node.clone(), self.channels.len()) {
                 peer.add_pieces(head);
@@ -171,7 +171,7 @@ fn head(
         channels,
         gateways,
         keys,
-        standings,
+        revocations,
         hooks,
         ..
     } = shard;
@@ -180,8 +180,8 @@ fn head(
         tables: gateways.pieces(),
     })];
     head.extend(chunks(&keys.pieces(now).collect::<Vec<_>>(), Record::Keys));
-    let users = standings.since(now, 0).into_iter().map(|(_, user)| user);
-    head.extend(chunks(&Vec::from_iter(users), Record::Standings));
+    let users = revocations.since(now, 0).into_iter().map(|(_, user)| user);
+    head.extend(chunks(&Vec::from_iter(users), Record::Revocations));
     head.extend(tombstones(now, channels, is_included));
     head.extend(chunks(&channels.epochs.closed(), Record::Closed));
     head.extend(branches(shard));

@@ -35,7 +35,7 @@ impl Work {
         match request {
             Request::Publish(publish) => self.publish(publish.content.data.as_bytes().len()),
             Request::Command(command) if matches!(command.kind, CommandKind::Probe(_)) => {}
-            Request::Standings(_) => {}
+            Request::Revocations(_) => {}
             Request::Command(_) => self.publish(0),
             _ => self.request(),
         }

@@ -42,8 +42,8 @@ kinds! {
         "Check `jwks_url`, that the gateways reach it, and that it lists a key.",
     );
 
-    /// The gateway has no lease on the standings of some shards.
-    STANDINGS_UNKNOWN = Kind::new(
+    /// The gateway has no lease on the revocations of some shards.
+    REVOCATIONS_UNKNOWN = Kind::new(
         "standings_unknown",
         Impact::Outage,
         Depth::Symptom,
@@ -63,7 +63,7 @@ kinds! {
     .grace_s(1);
 
     /// It lasts for an hour.
-    STANDINGS_LOST = Kind::new(
+    REVOCATIONS_LOST = Kind::new(
         "standings_lost",
         Impact::Risk,
         Depth::Cause,

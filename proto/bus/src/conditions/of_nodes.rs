@@ -228,7 +228,7 @@ kinds! {
     .alert("DunlinNotReady")
     .grace_s(120);
     /// It lasts for an hour, and needs a revocable app or an earlier revocation.
-    STANDINGS_AT_RISK = Kind::new(
+    REVOCATIONS_AT_RISK = Kind::new(
         "standings_may_be_lost",
         Impact::Risk,
         Depth::Cause,

@@ -5,7 +5,7 @@ use admin_core::wire::api::console::Unanswered;
 use clap::Args;
 use dunlin_config::exit::Failure;
 use dunlin_config::values;
-use proto::standing::SECS_MAX;
+use proto::revocation::SECS_MAX;
 use serde_json::json;
 
 use super::{AdminTarget, AppChoice, show, text};

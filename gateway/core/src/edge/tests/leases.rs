@@ -1,14 +1,14 @@
-//! The renewal of the leases on standings.
+//! The renewal of the leases on revocations.
 
-use proto::message::{RenewedLeases, StandingChanges};
+use proto::message::{RenewedLeases, RevocationChanges};
 
 use super::*;
 
 /// The requests for leases in a tick.
 fn tick(bench: &mut Bench, ms: u64) -> Vec<Request> {
-    bench.edge.want_standings(Timestamp(ms), true);
+    bench.edge.want_revocations(Timestamp(ms), true);
     let all = requests(bench.tell(ms, Input::Tick)).into_iter();
-    let all = all.filter(|(_, it)| matches!(it, Request::Standings(_) | Request::Renew(_)));
+    let all = all.filter(|(_, it)| matches!(it, Request::Revocations(_) | Request::Renew(_)));
     all.map(|(_, request)| request.clone()).collect()
 }
 
@@ -18,7 +18,7 @@ fn leased(format: Format) -> (Bench, usize) {
     bench.edge.cluster.format = format;
     let asked = tick(&mut bench, 0);
     for shard in (0..asked.len() as u16).map(ShardId) {
-        let changes = StandingChanges {
+        let changes = RevocationChanges {
             shard,
             fence: FENCE,
             since: None,
@@ -27,9 +27,9 @@ fn leased(format: Format) -> (Bench, usize) {
             has_more: false,
             asked_at: Some(0),
         };
-        bench.reply(0, "a", Reply::Standings(changes));
+        bench.reply(0, "a", Reply::Revocations(changes));
     }
-    assert_eq!(bench.edge.standings().lapsed(), 0);
+    assert_eq!(bench.edge.revocations().lapsed(), 0);
     (bench, asked.len())
 }
 
@@ -54,6 +54,6 @@ fn one_request_renews_all_leases_and_only_those_of_the_known_owner_count() {
         let missing = if fence == FENCE { left_out } else { shards };
         assert_eq!(tick(&mut bench, 1_500).len(), missing);
         tick(&mut bench, 3_000);
-        assert_eq!(bench.edge.standings().lapsed(), missing);
+        assert_eq!(bench.edge.revocations().lapsed(), missing);
     }
 }

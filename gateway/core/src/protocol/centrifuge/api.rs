@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use proto::app::App;
 use proto::channel::ChannelName;
 use proto::content::Content;
-use proto::standing::{self, RevokeRequest};
+use proto::revocation::{self, RevokeRequest};
 use proto::time::UnixTime;
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -38,8 +38,8 @@ pub enum Call {
     Subscribe(Message, Authorization<access::Publish>),
     /// One that unsubscribes them from it, at that position.
     Unsubscribe(Message, Authorization<access::Publish>),
-    /// Changes the standing of the user with this channel.
-    Revoke(Authorization<Manage>, StandingRequest),
+    /// Changes the revocation state of the user with this channel.
+    Revoke(Authorization<Manage>, RevocationRequest),
     Presence(Authorization<ReadMembers>),
     PresenceStats(Authorization<CountMembers>),
     History(Authorization<ReadHistory>, HistoryRequest),
@@ -49,9 +49,9 @@ pub enum Call {
     Info,
 }
 
-/// What a method asks for about the standing of a user. Times are seconds since 1970.
+/// What a method asks for about the revocation state of a user. Times are seconds since 1970.
 #[derive(Debug, Clone, Copy)]
-pub enum StandingRequest {
+pub enum RevocationRequest {
     /// Revokes the tokens that were issued before this time. `None`: all that exist.
     Invalidate(Option<u64>),
     /// Blocks the user until this time.
@@ -59,17 +59,17 @@ pub enum StandingRequest {
     Unblock,
 }
 
-impl StandingRequest {
+impl RevocationRequest {
     /// The change that it means now.
     ///
     /// # Errors
     /// The app or the limits do not allow it.
-    pub fn check(self, app: &App, now: UnixTime) -> Result<standing::Revocation, Refusal> {
+    pub fn check(self, app: &App, now: UnixTime) -> Result<revocation::Revocation, Refusal> {
         let (issued_before, block_s) = match self {
             Self::Invalidate(issued_before) => (issued_before, None),
             Self::Block(end) if end > now.secs() => (Some(0), Some(end - now.secs())),
             Self::Block(_) => {
-                let most = standing::SECS_MAX;
+                let most = revocation::SECS_MAX;
                 let why = format_args!(
                     "expire_at: a block needs an end in the next {most} s (30 days), in seconds since 1970"
                 );
@@ -82,7 +82,7 @@ impl StandingRequest {
             block_s,
         };
         request.check(app, now).map_err(|why| match why {
-            standing::Error::NotRevocable => error::NOT_AVAILABLE.because(why).into(),
+            revocation::Error::NotRevocable => error::NOT_AVAILABLE.because(why).into(),
             _ => error::BAD_REQUEST.because(why).into(),
         })
     }
@@ -410,9 +410,9 @@ fn revoke(method: &str, body: &str, caller: Caller<'_>) -> Result<Call, Invalid>
         user: String,
         #[serde(deserialize_with = "nullable")]
         channel: String,
-        #[serde(deserialize_with = "standing::seconds")]
+        #[serde(deserialize_with = "revocation::seconds")]
         issued_before: Option<u64>,
-        #[serde(deserialize_with = "standing::seconds")]
+        #[serde(deserialize_with = "revocation::seconds")]
         expire_at: Option<u64>,
     }
     let fields: Fields = parse(body)?;
@@ -423,10 +423,10 @@ fn revoke(method: &str, body: &str, caller: Caller<'_>) -> Result<Call, Invalid>
             let why = "channel: tokens are revoked for all channels of a user; omit it, and issue new tokens without this channel";
             return Err(error::BAD_REQUEST.because(why).into());
         }
-        "block_user" => StandingRequest::Block(fields.expire_at.unwrap_or_default()),
-        "unblock_user" => StandingRequest::Unblock,
+        "block_user" => RevocationRequest::Block(fields.expire_at.unwrap_or_default()),
+        "unblock_user" => RevocationRequest::Unblock,
         // Clients that are made from Protobuf write a zero for a field that is not set.
-        _ => StandingRequest::Invalidate(fields.issued_before.filter(|at| *at > 0)),
+        _ => RevocationRequest::Invalidate(fields.issued_before.filter(|at| *at > 0)),
     };
     Ok(Call::Revoke(caller.require(&user)?, request))
 }

@@ -248,7 +248,7 @@ pub fn of_close(reason: CloseReason) -> Code {
         Reason::OverCapacity => disconnect::SLOW,
         Reason::TooManyMessages | Reason::Full => disconnect::TOO_MANY_REQUESTS,
         Reason::Restarting | Reason::GoingAway => disconnect::SHUTDOWN,
-        Reason::Unacknowledged | Reason::KeysUnavailable | Reason::StandingUnknown => {
+        Reason::Unacknowledged | Reason::KeysUnavailable | Reason::RevocationUnknown => {
             disconnect::SERVER_ERROR
         }
         Reason::OrdersMissed => disconnect::INSUFFICIENT_STATE,

@@ -180,7 +180,7 @@ impl Failure {
                 let refusal: Refusal = match error {
                     _ if error.needs_new_token() => error::TOKEN_EXPIRED.into(),
                     token::Error::Blocked(_) => disconnect::FORCE_DISCONNECT.into(),
-                    token::Error::KeysUnavailable | token::Error::StandingUnknown => {
+                    token::Error::KeysUnavailable | token::Error::RevocationUnknown => {
                         error::INTERNAL.into()
                     }
                     _ => invalid.into(),

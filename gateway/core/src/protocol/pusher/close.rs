@@ -38,7 +38,7 @@ pub fn code(reason: CloseReason) -> u16 {
         | CloseReason::TooManyMessages
         | CloseReason::Full
         | CloseReason::KeysUnavailable
-        | CloseReason::StandingUnknown
+        | CloseReason::RevocationUnknown
         | CloseReason::UserLimit
         | CloseReason::Restarting => 4100,
         CloseReason::GoingAway
@@ -62,7 +62,7 @@ pub fn meaning(reason: CloseReason) -> Option<&'static str> {
             "The app's backend has revoked a token of the connection. Reconnect at once, with a new one."
         }
         CloseReason::Blocked => "The app's backend has blocked this user. Do not reconnect.",
-        CloseReason::StandingUnknown => {
+        CloseReason::RevocationUnknown => {
             "The gateway cannot reach the node that knows whether this user is revoked or blocked. Reconnect after a while."
         }
         CloseReason::UserLimit => {

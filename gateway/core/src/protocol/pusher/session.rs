@@ -301,7 +301,7 @@ impl PusherSession {
         };
         let (error, reason) = match verified {
             Err(error @ token::Error::KeysUnavailable) => (error, CloseReason::KeysUnavailable),
-            Err(error @ token::Error::StandingUnknown) => (error, CloseReason::StandingUnknown),
+            Err(error @ token::Error::RevocationUnknown) => (error, CloseReason::RevocationUnknown),
             Err(error @ token::Error::Blocked(_)) => (error, CloseReason::Blocked),
             _ => {
                 if let Err(token::Error::Revoked(_)) = verified {

@@ -17,7 +17,7 @@ impl<S: io::Write> Clients<S> {
         Some(open.account.get_or_insert_with(|| Box::new(Account::new())))
     }
 
-    /// Whether the next command of a client has to wait for its session, its earlier work or its standing.
+    /// Whether the next command of a client has to wait for its session, its earlier work or its revocation state.
     pub(in crate::worker) fn must_wait(&self, index: ConnectionIndex) -> bool {
         self.get(index).is_some_and(|client| {
             client.open().is_some_and(|open| {

@@ -1,7 +1,7 @@
-//! Whether the user of a connection may have it: by the user's standing, and by the number of its
+//! Whether the user of a connection may have it: by the user's revocation state, and by the number of its
 //! connections. The worker sees each token that a session receives, so no protocol can skip this.
 //!
-//! While the standing is not known, the connection is *suspended*: its commands and its output wait,
+//! While the revocation state is not known, the connection is *suspended*: its commands and its output wait,
 //! except keep-alives. If it ends in that state, what has waited is dropped.
 
 use std::collections::{BTreeSet, HashMap};
@@ -13,29 +13,29 @@ use proto::app::App;
 use proto::channel::ChannelName;
 use proto::error::ErrorCode;
 use proto::outcome::Operation;
+use proto::revocation::KEPT_AFTER_END;
 use proto::shard::ShardId;
-use proto::standing::KEPT_AFTER_END;
 
 use super::Clients;
 use crate::admission::users::{TOO_MANY, UserCounts};
 use crate::connection::Connection;
 use crate::limits::Limiter;
 use crate::protocol::{Close, CloseReason, RefusedRequest};
-use crate::standings::{Bar, ShardStandings, Standings};
+use crate::revocations::{Bar, Revocations, ShardRevocations};
 use crate::workers::ConnectionIndex;
 
-/// After a longer time without a lease, a standing may have come and gone.
+/// After a longer time without a lease, a revocation state may have come and gone.
 const LAPSE_MAX: Duration = Duration::from_secs(KEPT_AFTER_END.as_secs() / 2);
 
 /// What a worker knows about users.
 #[derive(Debug, Default)]
 pub(super) struct Users {
-    standings: Arc<Standings>,
+    revocations: Arc<Revocations>,
     /// Whether the edge does not know yet that these are applied.
     is_unreported: bool,
     /// Only for the connections that have a user, so that the others cost nothing.
     proofs: HashMap<ConnectionIndex, Proof>,
-    /// The connections that depend on the standings of a shard.
+    /// The connections that depend on the revocations of a shard.
     by_shard: BTreeSet<(ShardId, ConnectionIndex)>,
     /// The shards of the further ids of a connection. Few have any.
     of_members: HashMap<ConnectionIndex, Vec<ShardId>>,
@@ -56,7 +56,7 @@ struct Proof {
     user: Option<ChannelName>,
     /// The earliest `iat` of the tokens with a user that it has shown.
     issued_at: u64,
-    /// The shard of its user's standing. `None`: it has no user, or its app is not revocable.
+    /// The shard of its user's revocation state. `None`: it has no user, or its app is not revocable.
     shard: Option<ShardId>,
     is_counted: bool,
 }
@@ -186,23 +186,23 @@ impl<S: io::Write> Clients<S> {
     }
 
     /// Suspends a connection whose lease has ended by the worker's own clock. It precedes each command
-    /// and each answer to one, which do not pass the edge in order with the standings.
+    /// and each answer to one, which do not pass the edge in order with the revocations.
     pub(in crate::worker) fn check_lease(&mut self, index: ConnectionIndex) {
         if self.users.by_shard.is_empty() {
             return;
         }
         let shard = self.users.proofs.get(&index).and_then(|proof| proof.shard);
         let further = self.users.of_members.get(&index).into_iter().flatten();
-        let is_unknown = |shard: &ShardId| !self.users.standings.is_known(*shard, self.now);
+        let is_unknown = |shard: &ShardId| !self.users.revocations.is_known(*shard, self.now);
         if shard.iter().chain(further).any(is_unknown) {
             self.set_suspended(index, true);
         }
     }
 
     /// Judges the connections again whose shards have changed.
-    pub(in crate::worker) fn set_standings(&mut self, standings: Arc<Standings>) {
-        let (now, new) = (self.now, Arc::clone(&standings));
-        let old = std::mem::replace(&mut self.users.standings, standings);
+    pub(in crate::worker) fn set_revocations(&mut self, revocations: Arc<Revocations>) {
+        let (now, new) = (self.now, Arc::clone(&revocations));
+        let old = std::mem::replace(&mut self.users.revocations, revocations);
         self.users.is_unreported = true;
         if (old.sharding, old.shards.len()) != (new.sharding, new.shards.len()) {
             let all = Vec::from_iter(self.staying());
@@ -225,13 +225,13 @@ impl<S: io::Write> Clients<S> {
         }
     }
 
-    pub(in crate::worker) fn has_applied_standings(&self) -> bool {
+    pub(in crate::worker) fn has_applied_revocations(&self) -> bool {
         self.users.is_unreported
     }
 
-    /// The number of the standings that are applied, unless the edge knows it.
-    pub(in crate::worker) fn take_applied_standings(&mut self) -> Option<u64> {
-        std::mem::take(&mut self.users.is_unreported).then_some(self.users.standings.number)
+    /// The number of the revocations that are applied, unless the edge knows it.
+    pub(in crate::worker) fn take_applied_revocations(&mut self) -> Option<u64> {
+        std::mem::take(&mut self.users.is_unreported).then_some(self.users.revocations.number)
     }
 
     /// A session has ended, or has another user.
@@ -258,14 +258,14 @@ impl<S: io::Write> Clients<S> {
         true
     }
 
-    /// Closes, suspends or resumes a connection, by the standings of all its ids.
+    /// Closes, suspends or resumes a connection, by the revocations of all its ids.
     fn judge(&mut self, index: ConnectionIndex) {
         let Some((connection, proof)) = self.connection(index).zip(self.users.proofs.get(&index))
         else {
             return;
         };
-        let (standings, is_revocable) = (
-            &self.users.standings,
+        let (revocations, is_revocable) = (
+            &self.users.revocations,
             connection.app().revocable_for.is_some(),
         );
         let user = proof.user.as_ref().filter(|_| is_revocable);
@@ -281,12 +281,12 @@ impl<S: io::Write> Clients<S> {
         // A member has shown no token, so only a block concerns it.
         let issued = user.iter().map(|key| (key, proof.issued_at));
         let issued = issued.chain(further.iter().map(|key| (key, u64::MAX)));
-        let bars = issued.filter_map(|(key, at)| standings.judge(key, at, self.now).err());
+        let bars = issued.filter_map(|(key, at)| revocations.judge(key, at, self.now).err());
         let judged = bars
             .min_by_key(|bar| *bar == Bar::Unknown)
             .map_or(Ok(()), Err);
-        let shard = user.as_ref().and_then(|key| standings.shard_of(key));
-        let further = further.iter().filter_map(|key| standings.shard_of(key));
+        let shard = user.as_ref().and_then(|key| revocations.shard_of(key));
+        let further = further.iter().filter_map(|key| revocations.shard_of(key));
         let further = further.collect();
         let is_new = self.users.set_shards(index, shard, further);
         let (reason, code, message) = match judged {
@@ -311,10 +311,10 @@ impl<S: io::Write> Clients<S> {
         self.close(index, &Close::new(reason, message));
     }
 
-    /// A backend can extend a connection beyond the life of its token, and so beyond a standing that
+    /// A backend can extend a connection beyond the life of its token, and so beyond a revocation state that
     /// the gateway has never seen.
-    fn check_lapse(&mut self, index: ConnectionIndex, before: &ShardStandings) {
-        let (now, wall) = (self.now, self.users.standings.wall(self.now));
+    fn check_lapse(&mut self, index: ConnectionIndex, before: &ShardRevocations) {
+        let (now, wall) = (self.now, self.users.revocations.wall(self.now));
         if let Some(proof) = self.users.proofs.get(&index)
             && let Some(life_max) = self.connection(index).and_then(|it| it.app().revocable_for)
             && now.since(before.until) > LAPSE_MAX

@@ -12,7 +12,7 @@ use axum::routing::any;
 use proto::app::App;
 use proto::channel::ChannelName;
 use proto::error::ErrorCode;
-use proto::standing::{self, RevokeRequest};
+use proto::revocation::{self, RevokeRequest};
 use proto::time::UnixTime;
 use serde_json::json;
 
@@ -98,7 +98,7 @@ async fn revoke(
         let change = request.check(&app, UnixTime::now());
         let change = change.map_err(|why| bad(why.to_string()))?;
         let revoked = context.mesh.revoke(user, change).await;
-        revoked.map_err(|code| Problem::new(code, standing::failure(code)))
+        revoked.map_err(|code| Problem::new(code, revocation::failure(code)))
     };
     let revoked = revoked.await.map(|_| Json(json!({})));
     conclude(&context, &id, &head, &body, revoked)

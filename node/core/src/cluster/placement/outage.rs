@@ -12,7 +12,7 @@ use proto::time::Timestamp;
 use crate::cluster::detection::{Beats, Cause, Unavailable};
 use crate::cluster::{Cluster, Row};
 
-/// How long shards wait for a checkpoint, or for webhook jobs and standings. Their channels are not served
+/// How long shards wait for a checkpoint, or for webhook jobs and revocations. Their channels are not served
 /// meanwhile. A pod or a machine restarts in less time.
 const SHORT_WAIT: Duration = Duration::from_secs(60);
 

@@ -26,7 +26,7 @@ impl Replicas {
             if self.was_claimed(label.shard) {
                 shard.write_in(self.agreed.format);
                 shard.close_epochs(self.agreed.format);
-                self.has_had_standings |= shard.has_standings();
+                self.has_had_revocations |= shard.has_revocations();
                 let mut replica = Replica::new(self.me.clone(), label.fence, 0, shard);
                 // An earlier incarnation of this node may have sent an echo until just now.
                 replica.waits_until = Some(may_serve_from(now));
@@ -56,9 +56,9 @@ impl Replicas {
         }
     }
 
-    /// Whether a replica has had standings, so that the node needs its log.
-    pub fn has_had_standings(&self) -> bool {
-        self.has_had_standings
+    /// Whether a replica has had revocations, so that the node needs its log.
+    pub fn has_had_revocations(&self) -> bool {
+        self.has_had_revocations
     }
 
     /// The node writes a log from now on.

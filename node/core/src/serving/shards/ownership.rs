@@ -116,8 +116,8 @@ impl Shards {
             shard
         });
         shard.set_released(is_released);
-        if shard.has_standings() {
-            self.keep_standings(now, effects);
+        if shard.has_revocations() {
+            self.keep_revocations(now, effects);
         }
         if self.insert(id, shard).is_none() {
             effects.push(Effect::Worker(ToWorker::Started(id)));
@@ -135,7 +135,7 @@ impl Shards {
 
     fn report_empty(&self, effects: &mut Vec<Effect>) {
         if self.agreed.has_revocations == Some(true) {
-            effects.push(Effect::Worker(ToWorker::StandingsUnknown));
+            effects.push(Effect::Worker(ToWorker::RevocationsUnknown));
         }
     }
 

@@ -23,8 +23,8 @@ impl Shards {
         }
     }
 
-    /// A shard has standings. They need the log, and a leader that waits for it after a crash.
-    pub(super) fn keep_standings(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
+    /// A shard has revocations. They need the log, and a leader that waits for it after a crash.
+    pub(super) fn keep_revocations(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
         if self.agreed.are_logs_ignored() && !std::mem::replace(&mut self.has_proposed_logs, true) {
             effects.push(Effect::Replicator(ToReplicator::KeepLogs));
         }

@@ -112,7 +112,7 @@ impl Peer {
         self.backlog.add_pieces(pieces);
     }
 
-    /// The pieces have standings, so the standby is not in sync before they are on its disk.
+    /// The pieces have revocations, so the standby is not in sync before they are on its disk.
     pub fn ask_for_sync(&mut self, number: u64) {
         self.synced = Synced::default();
         self.add_pieces(vec![Record::Sync(number)]);

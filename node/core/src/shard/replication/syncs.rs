@@ -1,6 +1,6 @@
 //! Syncs on request, for a log that decisions do not wait for.
 //!
-//! The answer to a revocation needs the standing on the disks of the owner and of each standby that
+//! The answer to a revocation needs the revocation state on the disks of the owner and of each standby that
 //! may become the owner. Nothing else should wait for these disks, so a sync has its own numbers and
 //! its own reports, beside those of the records.
 

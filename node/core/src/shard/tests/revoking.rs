@@ -1,9 +1,9 @@
-//! The standings at an owner, and the leases on them.
+//! The revocations at an owner, and the leases on them.
 
 use proto::channel::ChannelName;
-use proto::message::{Command, CommandKind, CopyStandings, KnownStandings, StandingChanges};
+use proto::message::{Command, CommandKind, CopyRevocations, KnownRevocations, RevocationChanges};
 use proto::payload::PayloadLimit;
-use proto::standing::Revocation;
+use proto::revocation::Revocation;
 
 use super::*;
 
@@ -51,7 +51,7 @@ fn revoke(shard: &mut Shard, at: u64, sequence: u64, key: ChannelKey) -> bool {
         Some(Decision::Acknowledge { reply, .. } | Decision::Reply { reply, .. }) => match reply {
             Reply::Published { result: Ok(_), .. } => true,
             Reply::Published {
-                result: Err(Refusal::StandingsFull),
+                result: Err(Refusal::RevocationsFull),
                 ..
             } => false,
             other => panic!("{other:?}"),
@@ -61,18 +61,18 @@ fn revoke(shard: &mut Shard, at: u64, sequence: u64, key: ChannelKey) -> bool {
 }
 
 fn copy(revision: u64, applied: u64) -> Request {
-    Request::Standings(CopyStandings {
+    Request::Revocations(CopyRevocations {
         shard: SHARD,
         fence: FENCE,
-        known: KnownStandings::Revision(revision),
+        known: KnownRevocations::Revision(revision),
         applied,
         asked_at: 0,
     })
 }
 
-fn changes(shard: &mut Shard, at: u64, revision: u64) -> StandingChanges {
+fn changes(shard: &mut Shard, at: u64, revision: u64) -> RevocationChanges {
     match only_reply(ask(shard, at, other(), copy(revision, 0))) {
-        Reply::Standings(changes) => changes,
+        Reply::Revocations(changes) => changes,
         other => panic!("{other:?}"),
     }
 }
@@ -95,7 +95,7 @@ fn is_answered(shard: &mut Shard, at: u64) -> bool {
         id: 1,
         shard: SHARD,
         fence: FENCE,
-        what: QueryKind::Standing {
+        what: QueryKind::RevocationState {
             key: user("app", 1),
         },
         bytes_max: None,
@@ -139,10 +139,10 @@ fn an_app_leaves_room_for_others_and_nothing_is_dropped_early() {
     assert!(revoke(&mut shard, 0, 301, user("app", 1)));
     assert!(revoke(&mut shard, 0, 302, user("other", 1)));
     for (secs, count) in [(161, 257), (162, 0)] {
-        shard.standings.expire(Timestamp(secs * 1_000));
+        shard.revocations.expire(Timestamp(secs * 1_000));
         assert_eq!(changes(&mut shard, secs * 1_000, 0).users.len(), count);
     }
-    assert_eq!(shard.standings.usage().total(), 0);
+    assert_eq!(shard.revocations.usage().total(), 0);
 }
 
 #[test]
@@ -224,10 +224,10 @@ fn the_answer_waits_for_both_disks_and_the_leader_and_reports_a_full_disk() {
 #[test]
 fn only_a_gateway_that_has_confirmed_all_changes_gets_a_renewal_without_them() {
     let is_renewed = |shard: &mut Shard, at| {
-        let request = Request::Standings(CopyStandings {
+        let request = Request::Revocations(CopyRevocations {
             shard: SHARD,
             fence: Fence(0),
-            known: KnownStandings::Confirmed,
+            known: KnownRevocations::Confirmed,
             applied: 0,
             asked_at: 0,
         });

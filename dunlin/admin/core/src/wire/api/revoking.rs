@@ -1,7 +1,7 @@
-//! Revoking and blocking for an operator: the request, its plan, and the standing that results.
+//! Revoking and blocking for an operator: the request, its plan, and the revocation state that results.
 
 use proto::channel::ChannelKey;
-use proto::standing::{RevokeRequest, Standing};
+use proto::revocation::{RevocationState, RevokeRequest};
 use proto::time::UnixTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -90,12 +90,15 @@ impl UserChange {
 }
 
 impl Restrictions {
-    /// The parts of a standing that still have an effect.
-    pub fn of(standing: Standing, members_are_users: bool, now: UnixTime) -> Self {
+    /// The parts of a revocation state that still have an effect.
+    pub fn of(revocation_state: RevocationState, members_are_users: bool, now: UnixTime) -> Self {
         Self {
-            issued_before: (now.secs() < standing.tokens_end).then_some(standing.issued_before),
-            blocked_until: standing.is_blocked(now).then_some(standing.blocked_until),
-            members_can_return: standing.is_blocked(now) && !members_are_users,
+            issued_before: (now.secs() < revocation_state.tokens_end)
+                .then_some(revocation_state.issued_before),
+            blocked_until: revocation_state
+                .is_blocked(now)
+                .then_some(revocation_state.blocked_until),
+            members_can_return: revocation_state.is_blocked(now) && !members_are_users,
         }
     }
 
@@ -122,13 +125,14 @@ mod tests {
 
     #[test]
     fn only_what_still_has_an_effect_is_shown() {
-        let standing = Standing {
+        let revocation_state = RevocationState {
             issued_before: 1_000,
             tokens_end: 1_600,
             blocked_until: 1_300,
         };
-        let at =
-            |secs| Restrictions::of(standing, true, UnixTime(secs * 1_000_000)).sentences(secs);
+        let at = |secs| {
+            Restrictions::of(revocation_state, true, UnixTime(secs * 1_000_000)).sentences(secs)
+        };
         assert_eq!(
             at(995),
             [

@@ -1,4 +1,4 @@
-//! A snapshot of the gateway's copy of all [standings](proto::standing), and the one comparison of a
+//! A snapshot of the gateway's copy of all [revocations](proto::revocation), and the one comparison of a
 //! user's credentials with it. The edge makes snapshots; routes and workers read them.
 
 use std::collections::BTreeMap;
@@ -6,22 +6,22 @@ use std::sync::Arc;
 
 use proto::app::App;
 use proto::channel::ChannelKey;
+use proto::revocation::RevocationState;
 use proto::shard::{ShardId, Sharding};
-use proto::standing::Standing;
 use proto::time::{Timestamp, UnixTime};
 
 use crate::token::{self, Grant};
 
 /// What a gateway knows about revoked and blocked users.
 #[derive(Debug, Clone, Default)]
-pub struct Standings {
+pub struct Revocations {
     /// Rises with each change.
     pub(crate) number: u64,
-    /// `None`: the cluster's format has no standings, so no user has one.
+    /// `None`: the cluster's format has no revocations, so no user has one.
     pub(crate) sharding: Option<Sharding>,
     /// By shard. Empty while the gateway has no revocable app.
-    pub(crate) shards: Vec<ShardStandings>,
-    /// The standings that a new owner has lacked while they still had an effect.
+    pub(crate) shards: Vec<ShardRevocations>,
+    /// The revocations that a new owner has lacked while they still had an effect.
     pub(crate) lost: usize,
     /// One moment by both clocks.
     pub(crate) clock: Option<(Timestamp, UnixTime)>,
@@ -29,8 +29,8 @@ pub struct Standings {
 
 /// The copy of one shard.
 #[derive(Debug, Clone)]
-pub(crate) struct ShardStandings {
-    pub(crate) users: Arc<BTreeMap<ChannelKey, Standing>>,
+pub(crate) struct ShardRevocations {
+    pub(crate) users: Arc<BTreeMap<ChannelKey, RevocationState>>,
     /// The end of the lease.
     pub(crate) until: Timestamp,
     /// Whether the edge has noticed that end.
@@ -48,21 +48,25 @@ pub enum Bar {
     Unknown,
 }
 
-/// Whether a known standing admits a token with this `iat`.
+/// Whether a known revocation state admits a token with this `iat`.
 ///
 /// # Errors
 /// The reason why it does not.
-pub fn compare(standing: Standing, issued_at: u64, now: UnixTime) -> Result<(), Bar> {
-    if standing.is_blocked(now) {
+pub fn compare(
+    revocation_state: RevocationState,
+    issued_at: u64,
+    now: UnixTime,
+) -> Result<(), Bar> {
+    if revocation_state.is_blocked(now) {
         Err(Bar::Blocked)
-    } else if issued_at < standing.issued_before {
+    } else if issued_at < revocation_state.issued_before {
         Err(Bar::Revoked)
     } else {
         Ok(())
     }
 }
 
-impl Standings {
+impl Revocations {
     /// Whether a user of a revocable app may be served. `issued_at`: the `iat` of its token, or
     /// [`u64::MAX`] without one.
     ///
@@ -81,7 +85,7 @@ impl Standings {
     /// Checks a token whose signature and claims are valid.
     ///
     /// # Errors
-    /// The standing of its user bars it, or is not known.
+    /// The revocation state of its user bars it, or is not known.
     pub fn admit(&self, app: &App, grant: &Grant, now: Timestamp) -> Result<(), token::Error> {
         let channel = app.revocable_for.and_then(|_| grant.user_channel());
         let (Some(channel), Some(user)) = (channel, &grant.user) else {
@@ -91,21 +95,21 @@ impl Standings {
         judged.map_err(|bar| match bar {
             Bar::Revoked => token::Error::Revoked(Arc::clone(&user.id)),
             Bar::Blocked => token::Error::Blocked(Arc::clone(&user.id)),
-            Bar::Unknown => token::Error::StandingUnknown,
+            Bar::Unknown => token::Error::RevocationUnknown,
         })
     }
 
-    /// The last known standing of a user.
-    pub fn of(&self, user: &ChannelKey) -> Option<Standing> {
+    /// The last known revocation state of a user.
+    pub fn of(&self, user: &ChannelKey) -> Option<RevocationState> {
         self.shard(self.shard_of(user)?)?.users.get(user).copied()
     }
 
-    /// The number of standings.
+    /// The number of revocations.
     pub fn count(&self) -> usize {
         self.shards.iter().map(|shard| shard.users.len()).sum()
     }
 
-    /// The number of standings that were lost with the state of their shards, since the start.
+    /// The number of revocations that were lost with the state of their shards, since the start.
     pub fn lost(&self) -> usize {
         self.lost
     }
@@ -119,7 +123,7 @@ impl Standings {
         Some(self.sharding?.shard_of(user))
     }
 
-    pub(crate) fn shard(&self, shard: ShardId) -> Option<&ShardStandings> {
+    pub(crate) fn shard(&self, shard: ShardId) -> Option<&ShardRevocations> {
         self.shards.get(usize::from(shard.0))
     }
 

@@ -1,40 +1,40 @@
-//! What a worker does with the standings of users.
+//! What a worker does with the revocations of users.
 
 use proto::channel::ChannelName;
+use proto::revocation::RevocationState;
 use proto::shard::Sharding;
-use proto::standing::Standing;
 
 use super::*;
-use crate::standings::{ShardStandings, Standings};
+use crate::revocations::{Revocations, ShardRevocations};
 
 fn user() -> ChannelName {
     ChannelName::of_user("ann").unwrap()
 }
 
 impl Bench {
-    /// Applies the standings of one shard, in which the user's tokens before a time are revoked.
-    fn set_standing(&mut self, issued_before: u64, has_lapsed: bool) {
-        let standing = Standing {
+    /// Applies the revocations of one shard, in which the user's tokens before a time are revoked.
+    fn set_revocation(&mut self, issued_before: u64, has_lapsed: bool) {
+        let revocation_state = RevocationState {
             issued_before,
-            ..Standing::default()
+            ..RevocationState::default()
         };
-        let standings = Standings {
+        let revocations = Revocations {
             sharding: Some(Sharding { seed: 0, count: 1 }),
-            shards: vec![ShardStandings {
-                users: Arc::new([(app().channel(user()), standing)].into()),
+            shards: vec![ShardRevocations {
+                users: Arc::new([(app().channel(user()), revocation_state)].into()),
                 until: NOW + Duration::from_secs(3),
                 has_lapsed,
             }],
-            ..Standings::default()
+            ..Revocations::default()
         };
-        let input = Input::Standings(Arc::new(standings));
+        let input = Input::Revocations(Arc::new(revocations));
         self.worker.handle(NOW, input, &mut self.effects);
         self.run();
     }
 
     /// An event stream with a token of the time 10, which has received "earlier" and then loses its lease.
     fn suspended_stream(&mut self) -> Socket {
-        self.set_standing(0, false);
+        self.set_revocation(0, false);
         let app = App {
             revocable_for: Some(Duration::from_secs(600)),
             ..app()
@@ -52,7 +52,7 @@ impl Bench {
         self.attach_all(NOW);
         self.publish(1, "earlier");
         assert!(socket.take(usize::MAX).contains("earlier"));
-        self.set_standing(0, true);
+        self.set_revocation(0, true);
         socket
     }
 }
@@ -65,7 +65,7 @@ fn what_has_waited_for_a_lease_is_written_unless_the_token_is_revoked() {
         bench.publish(2, "later");
         assert_eq!(socket.take(usize::MAX), "");
         assert!(anonymous.take(usize::MAX).contains("later"));
-        bench.set_standing(issued_before, false);
+        bench.set_revocation(issued_before, false);
         assert_eq!(socket.take(usize::MAX).contains("later"), is_served);
         assert_eq!(
             bench.worker.clients.staying().count(),
@@ -82,7 +82,7 @@ fn a_client_for_which_too_much_waits_is_closed_unless_it_can_catch_up() {
         (2..40).for_each(|offset| bench.publish(offset, &"later".repeat(50)));
         assert_eq!(bench.worker.clients.staying().count(), staying);
         assert!(!socket.take(usize::MAX).contains("later"));
-        bench.set_standing(0, false);
+        bench.set_revocation(0, false);
         let mut news = std::iter::from_fn(|| bench.worker.next_for_edge());
         let resumes = news.any(|input| matches!(input, edge::Input::Resume { .. }));
         assert_eq!(resumes, slow == Slow::Gap);

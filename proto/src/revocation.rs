@@ -1,7 +1,7 @@
-//! The standing of a user: which of its tokens are revoked, and until when it is blocked.
+//! The revocation state of a user: which of its tokens are revoked, and until when it is blocked.
 //!
 //! The owner of the user's channel keeps it. Each gateway with a revocable app has a copy of all
-//! standings, and trusts the copy of a shard only during a [`LEASE`] of its owner.
+//! revocations, and trusts the copy of a shard only during a [`LEASE`] of its owner.
 //! `docs/internals/revocation.md` explains why that keeps the promise.
 
 use std::time::Duration;
@@ -18,7 +18,7 @@ use crate::time::UnixTime;
 /// failover, and shorter than the deadline of a revocation.
 pub const LEASE: Duration = Duration::from_secs(3);
 
-/// For how long a standing is kept after it has lost its effect. It covers the differences of clocks.
+/// For how long a revocation state is kept after it has lost its effect. It covers the differences of clocks.
 pub const KEPT_AFTER_END: Duration = Duration::from_secs(60);
 
 /// The most seconds of `revocable_for_s` and of a block: 30 days.
@@ -29,7 +29,7 @@ pub const AHEAD_SECS_MAX: u64 = 5;
 
 /// The state of one user. Times are seconds since 1970, and zero stands for none.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Standing {
+pub struct RevocationState {
     /// Tokens with an earlier `iat` are revoked.
     pub issued_before: u64,
     /// When all of those have expired.
@@ -38,24 +38,25 @@ pub struct Standing {
     pub blocked_until: u64,
 }
 
-/// A change of a standing.
+/// A change of a revocation state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Revocation {
-    /// See [`Standing::issued_before`]. The higher value wins.
+    /// See [`RevocationState::issued_before`]. The higher value wins.
     pub issued_before: u64,
-    /// See [`Standing::tokens_end`].
+    /// See [`RevocationState::tokens_end`].
     pub tokens_end: u64,
-    /// Replaces [`Standing::blocked_until`].
+    /// Replaces [`RevocationState::blocked_until`].
     pub blocked_until: Option<u64>,
 }
 
-/// A standing on its way to a standby, a disk or a gateway.
+/// A revocation state on its way to a standby, a disk or a gateway.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct UserStanding {
+pub struct UserRevocation {
     /// The channel of the user.
     pub user: ChannelKey,
-    /// Its standing.
-    pub standing: Standing,
+    /// Its revocation state.
+    #[serde(rename = "standing")]
+    pub revocation_state: RevocationState,
     /// For how long it is still kept. Not a time, because the clocks of machines differ.
     pub keep_ms: u64,
 }
@@ -139,8 +140,8 @@ impl RevokeRequest {
     }
 }
 
-impl Standing {
-    /// The standing after a change.
+impl RevocationState {
+    /// The revocation state after a change.
     #[must_use]
     pub fn with(self, change: Revocation) -> Self {
         Self {
@@ -173,14 +174,14 @@ impl Standing {
     }
 }
 
-/// A digest of the standings of a shard, in any order.
-pub fn digest<'a>(all: impl IntoIterator<Item = (&'a ChannelKey, Standing)>) -> u64 {
-    all.into_iter().fold(0, |digest, (user, standing)| {
-        let Standing {
+/// A digest of the revocations of a shard, in any order.
+pub fn digest<'a>(all: impl IntoIterator<Item = (&'a ChannelKey, RevocationState)>) -> u64 {
+    all.into_iter().fold(0, |digest, (user, revocation_state)| {
+        let RevocationState {
             issued_before,
             tokens_end,
             blocked_until,
-        } = standing;
+        } = revocation_state;
         let numbers = [user.fingerprint(), issued_before, tokens_end, blocked_until];
         digest ^ xxhash_rust::xxh3::xxh3_64(numbers.map(u64::to_le_bytes).as_flattened())
     })
@@ -245,7 +246,7 @@ mod tests {
 
     #[test]
     fn the_highest_revocation_and_the_latest_block_win() {
-        let blocked = Standing::default().with(check(r#"{"block_s": 60}"#).unwrap());
+        let blocked = RevocationState::default().with(check(r#"{"block_s": 60}"#).unwrap());
         assert!(blocked.is_blocked(UnixTime(NOW.0 + 60_000_000)));
         assert!(!blocked.is_blocked(UnixTime(NOW.0 + 61_000_000)));
         assert!(blocked.includes(check(r#"{"issued_before": 7}"#).unwrap()));

@@ -1,42 +1,42 @@
-//! How a gateway copies the [standings](crate::standing) of a shard. Since format 3.
+//! How a gateway copies the [revocations](crate::revocation) of a shard. Since format 3.
 
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use crate::revocation::UserRevocation;
 use crate::shard::{Fence, ShardId};
-use crate::standing::UserStanding;
 
-/// Asks for the changes of a shard's standings, and for a lease on them.
+/// Asks for the changes of a shard's revocations, and for a lease on them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CopyStandings {
+pub struct CopyRevocations {
     /// The shard.
     pub shard: ShardId,
     /// The fence under which the gateway knows the owner.
     pub fence: Fence,
     /// What the gateway has.
-    pub known: KnownStandings,
+    pub known: KnownRevocations,
     /// The revision that all its workers have applied, under this fence.
     pub applied: u64,
     /// A time of the gateway's own clock, which returns with the answer.
     pub asked_at: u64,
 }
 
-/// What a gateway has of the standings of a shard.
+/// What a gateway has of the revocations of a shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum KnownStandings {
+pub enum KnownRevocations {
     /// The changes up to this revision. Revisions of different owners are unrelated.
     Revision(u64),
-    /// Nothing from this owner, and standings with this [digest](crate::standing::digest).
+    /// Nothing from this owner, and revocations with this [digest](crate::revocation::digest).
     Digest(u64),
     /// What it has confirmed to this owner. A node makes this of a [`RenewLeases`] for each shard.
     #[serde(skip)]
     Confirmed,
 }
 
-/// The answer to [`CopyStandings`]. The owner also sends it after each change, without a lease.
+/// The answer to [`CopyRevocations`]. The owner also sends it after each change, without a lease.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StandingChanges {
+pub struct RevocationChanges {
     /// The shard.
     pub shard: ShardId,
     /// The owner's fence.
@@ -45,21 +45,21 @@ pub struct StandingChanges {
     pub since: Option<u64>,
     /// The revision at which they end.
     pub revision: u64,
-    /// The present standings of the users whose latest change is among these.
-    pub users: Vec<UserStanding>,
+    /// The present revocations of the users whose latest change is among these.
+    pub users: Vec<UserRevocation>,
     /// Whether further changes did not fit.
     pub has_more: bool,
-    /// [`CopyStandings::asked_at`]. The lease counts from then, unless there are more changes.
+    /// [`CopyRevocations::asked_at`]. The lease counts from then, unless there are more changes.
     pub asked_at: Option<u64>,
 }
 
 /// Format 4: asks a node to renew the leases on several of its shards. It renews those whose changes
-/// the gateway has all confirmed. For the others, the gateway sends [`CopyStandings`].
+/// the gateway has all confirmed. For the others, the gateway sends [`CopyRevocations`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RenewLeases {
     /// The shards.
     pub shards: ShardSet,
-    /// See [`CopyStandings::asked_at`].
+    /// See [`CopyRevocations::asked_at`].
     pub asked_at: u64,
 }
 

@@ -1,4 +1,4 @@
-//! Keeps the gateway's copy of all [standings](proto::standing), and its leases on them.
+//! Keeps the gateway's copy of all [revocations](proto::revocation), and its leases on them.
 //!
 //! A lease is taken only together with all changes before it. A change is confirmed only when all
 //! workers have applied it. The end of a lease is in the snapshot before the edge handles anything
@@ -12,15 +12,16 @@ use proto::channel::ChannelKey;
 use proto::format::Format;
 use proto::id::NodeId;
 use proto::message::{
-    CopyStandings, KnownStandings, RenewLeases, RenewedLeases, Request, ShardSet, StandingChanges,
+    CopyRevocations, KnownRevocations, RenewLeases, RenewedLeases, Request, RevocationChanges,
+    ShardSet,
 };
+use proto::revocation::{self, LEASE};
 use proto::shard::{Fence, ShardId, Sharding};
-use proto::standing::{self, LEASE};
 use proto::time::{Timestamp, UnixTime};
 
 use super::effect::Effect;
 use super::owners::{Owners, Route};
-use crate::standings::{ShardStandings, Standings};
+use crate::revocations::{Revocations, ShardRevocations};
 use crate::workers::WorkerId;
 
 /// The age at which a lease is renewed.
@@ -32,7 +33,7 @@ const CLOCK_JUMP: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Default)]
 pub(super) struct Copying {
-    snapshot: Arc<Standings>,
+    snapshot: Arc<Revocations>,
     /// By shard. Empty while no copy is wanted.
     shards: Vec<Progress>,
     /// By worker, the number of the last snapshot that it has applied.
@@ -56,14 +57,14 @@ struct Progress {
     copied: Option<(Fence, u64)>,
     /// The revision that all workers have applied.
     applied: u64,
-    /// When each standing is dropped, and the fence of the last owner that had it.
+    /// When each revocation state is dropped, and the fence of the last owner that had it.
     kept: BTreeMap<ChannelKey, (Timestamp, Fence)>,
-    /// No standing is dropped earlier.
+    /// No revocation state is dropped earlier.
     next_expiry: Option<Timestamp>,
 }
 
 impl Copying {
-    pub(super) fn snapshot(&self) -> &Arc<Standings> {
+    pub(super) fn snapshot(&self) -> &Arc<Revocations> {
         &self.snapshot
     }
 
@@ -86,7 +87,7 @@ impl Copying {
         if (sharding, usize::from(count)) == (self.snapshot.sharding, self.shards.len()) {
             return;
         }
-        let empty = ShardStandings {
+        let empty = ShardRevocations {
             users: Arc::default(),
             until: now,
             has_lapsed: true,
@@ -116,7 +117,7 @@ impl Copying {
         if self.next_end.is_none_or(|at| now < at) {
             return;
         }
-        let has_ended = |shard: &ShardStandings| !shard.has_lapsed && shard.until <= now;
+        let has_ended = |shard: &ShardRevocations| !shard.has_lapsed && shard.until <= now;
         if self.snapshot.shards.iter().any(has_ended) {
             for shard in &mut self.change().shards {
                 shard.has_lapsed |= has_ended(shard);
@@ -187,15 +188,17 @@ impl Copying {
         };
         let (known, applied) = match progress.copied {
             Some((fence, revision)) if fence == route.fence => {
-                (KnownStandings::Revision(revision), progress.applied)
+                (KnownRevocations::Revision(revision), progress.applied)
             }
             _ => {
                 let users = self.snapshot.shards[at].users.iter();
-                let digest = standing::digest(users.map(|(user, standing)| (user, *standing)));
-                (KnownStandings::Digest(digest), 0)
+                let digest = revocation::digest(
+                    users.map(|(user, revocation_state)| (user, *revocation_state)),
+                );
+                (KnownRevocations::Digest(digest), 0)
             }
         };
-        effects.push(route.request(Request::Standings(CopyStandings {
+        effects.push(route.request(Request::Revocations(CopyRevocations {
             shard: route.shard,
             fence: route.fence,
             known,
@@ -209,10 +212,10 @@ impl Copying {
         &mut self,
         now: Timestamp,
         owners: &Owners,
-        changes: StandingChanges,
+        changes: RevocationChanges,
         effects: &mut Vec<Effect>,
     ) {
-        let StandingChanges {
+        let RevocationChanges {
             shard,
             fence,
             since,
@@ -270,7 +273,7 @@ impl Copying {
     }
 
     /// `is_first`: these are the first changes from this owner.
-    fn insert(&mut self, now: Timestamp, changes: StandingChanges, is_first: bool) {
+    fn insert(&mut self, now: Timestamp, changes: RevocationChanges, is_first: bool) {
         let (at, fence) = (usize::from(changes.shard.0), changes.fence);
         let progress = &mut self.shards[at];
         progress.copied = Some((fence, changes.revision));
@@ -288,7 +291,10 @@ impl Copying {
             progress.next_expiry = earliest.or(Some(expires_at));
         }
         if !changes.users.is_empty() {
-            let users = changes.users.into_iter().map(|it| (it.user, it.standing));
+            let users = changes
+                .users
+                .into_iter()
+                .map(|it| (it.user, it.revocation_state));
             Arc::make_mut(&mut self.change().shards[at].users).extend(users);
         }
         if changes.revision > 0 {
@@ -309,8 +315,8 @@ impl Copying {
         let snapshot = self.change();
         let (wall, shard) = (snapshot.wall(now), &mut snapshot.shards[at]);
         for (user, _) in dropped {
-            let standing = Arc::make_mut(&mut shard.users).remove(&user);
-            snapshot.lost += usize::from(standing.is_some_and(|it| it.has_effect(wall)));
+            let revocation_state = Arc::make_mut(&mut shard.users).remove(&user);
+            snapshot.lost += usize::from(revocation_state.is_some_and(|it| it.has_effect(wall)));
         }
         if now < until {
             (shard.until, shard.has_lapsed) = (shard.until.max(until), false);
@@ -319,7 +325,7 @@ impl Copying {
     }
 
     /// The next snapshot. The last one is copied if the driver has passed it on.
-    fn change(&mut self) -> &mut Standings {
+    fn change(&mut self) -> &mut Revocations {
         let snapshot = Arc::make_mut(&mut self.snapshot);
         snapshot.number += 1;
         snapshot.clock = self.clock;
