@@ -13,7 +13,7 @@ use hyper::upgrade::OnUpgrade;
 use proto::app::{App, Apps};
 use proto::error::ErrorCode;
 use proto::format::Format;
-use proto::rules::RuleBook;
+use proto::rules::NamespaceRules;
 use tokio::sync::watch;
 
 use crate::admission::SharedAdmission;
@@ -45,7 +45,7 @@ pub(crate) struct Context {
     pub(crate) tokens: Tokens,
     /// The format of the cluster.
     pub(crate) format: watch::Receiver<Format>,
-    pub(crate) book: watch::Receiver<Arc<RuleBook>>,
+    pub(crate) namespace_rules: watch::Receiver<Arc<NamespaceRules>>,
     pub(crate) admission: SharedAdmission,
     pub(crate) users: UserCounts,
     /// Limits the bodies of all requests together.
@@ -108,8 +108,8 @@ impl Context {
     }
 
     /// The current rules of channels.
-    pub(crate) fn book(&self) -> Arc<RuleBook> {
-        Arc::clone(&self.book.borrow())
+    pub(crate) fn namespace_rules(&self) -> Arc<NamespaceRules> {
+        Arc::clone(&self.namespace_rules.borrow())
     }
 
     /// Admits a request to an API: the app is enabled and within its rate, and the server runs.

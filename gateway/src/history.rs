@@ -10,7 +10,7 @@ use proto::channel::ChannelKey;
 use proto::error::ErrorCode;
 use proto::message::{CommandKind, HistoryPage, QueryAnswer, QueryKind, Read, ReadFrom};
 use proto::position::Position;
-use proto::rules::RuleBook;
+use proto::rules::NamespaceRules;
 use proto::time::UnixTime;
 use tokio::sync::{oneshot, watch};
 use tokio::time::sleep;
@@ -30,7 +30,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 #[derive(Debug, Clone)]
 pub(crate) struct Histories {
     mesh: mesh::Handle,
-    book: watch::Receiver<Arc<RuleBook>>,
+    namespace_rules: watch::Receiver<Arc<NamespaceRules>>,
     /// Counts the questions to owners.
     reads: IntCounter,
     pages: Arc<Callers<HistoryPage>>,
@@ -45,7 +45,7 @@ type Callers<T> = callers::Callers<Read, (Result<Arc<T>, ErrorCode>, Arc<Reserva
 impl Histories {
     pub(crate) fn new(
         mesh: mesh::Handle,
-        book: watch::Receiver<Arc<RuleBook>>,
+        namespace_rules: watch::Receiver<Arc<NamespaceRules>>,
         reads: IntCounter,
         answers: SharedLedger,
         rounds: Rounds,
@@ -54,7 +54,7 @@ impl Histories {
             rounds,
             answers,
             mesh,
-            book,
+            namespace_rules,
             reads,
             pages: Arc::default(),
             rewinds: Arc::default(),
@@ -68,10 +68,16 @@ impl Histories {
         from: ReadFrom,
         limit: u16,
     ) -> Result<Arc<HistoryPage>, ErrorCode> {
-        let (key, book) = (authorization.key(), Arc::clone(&self.book.borrow()));
+        let (key, namespace_rules) = (
+            authorization.key(),
+            Arc::clone(&self.namespace_rules.borrow()),
+        );
         let page = self.page(key, from, limit).await?;
         // The right was decided under the earlier rules. A repetition decides it again.
-        let is_hidden = self.book.borrow().hides_more_than(&book, key);
+        let is_hidden = self
+            .namespace_rules
+            .borrow()
+            .hides_more_than(&namespace_rules, key);
         (!is_hidden).then_some(page).ok_or(ErrorCode::Unavailable)
     }
 
@@ -112,8 +118,8 @@ impl Histories {
 
     /// Reads the page of a rewind.
     pub(crate) async fn rewind(&self, read: Read) -> Result<Arc<Rewound>, ErrorCode> {
-        let prepare = |book: &RuleBook, read: &Read, page: HistoryPage| {
-            Rewound::new(read, &page, &book.rules(&read.key))
+        let prepare = |namespace_rules: &NamespaceRules, read: &Read, page: HistoryPage| {
+            Rewound::new(read, &page, &namespace_rules.rules(&read.key))
         };
         let rewound = self.ask(&self.rewinds, read, true, prepare).await;
         if matches!(rewound, Err(code) if code != ErrorCode::UpgradePending) {
@@ -136,7 +142,7 @@ impl Histories {
         callers: &Arc<Callers<T>>,
         read: Read,
         is_rewind: bool,
-        prepare: fn(&RuleBook, &Read, HistoryPage) -> T,
+        prepare: fn(&NamespaceRules, &Read, HistoryPage) -> T,
     ) -> Result<Arc<T>, ErrorCode> {
         let (caller, answer) = oneshot::channel();
         if callers.insert(read.clone(), caller) {
@@ -164,8 +170,8 @@ impl Histories {
                     };
                     let result = page.and_then(|answer| match answer {
                         QueryAnswer::History(page) => {
-                            let book = Arc::clone(&histories.book.borrow());
-                            Ok(Arc::new(prepare(&book, &read, page)))
+                            let namespace_rules = Arc::clone(&histories.namespace_rules.borrow());
+                            Ok(Arc::new(prepare(&namespace_rules, &read, page)))
                         }
                         _ => Err(ErrorCode::Unavailable),
                     });

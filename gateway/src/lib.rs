@@ -149,7 +149,7 @@ pub struct Gateway {
     /// Its cluster, as soon as it has a map.
     pub own_cluster: watch::Receiver<proto::senders::OwnCluster>,
     /// The rules of channels in force.
-    pub book: watch::Receiver<Arc<proto::rules::RuleBook>>,
+    pub namespace_rules: watch::Receiver<Arc<proto::rules::NamespaceRules>>,
     task: JoinHandle<Result<(), Error>>,
 }
 

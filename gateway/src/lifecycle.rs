@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use proto::format::Format;
-use proto::rules::RuleBook;
+use proto::rules::NamespaceRules;
 use proto_bus::BusHandle;
 use proto_bus::conditions::{self, of_gateways::WAITING_FOR_APPS};
 use proto_bus::outgoing::http::Client;
@@ -63,7 +63,11 @@ pub async fn start(
     }
     metrics.connections.set_capacity(&config.limits.admission);
     let seeker = mesh::Seeker::subscribe(config, bus, Arc::clone(&metrics)).await?;
-    let (admission, format, book) = (seeker.admission.clone(), seeker.format(), seeker.book());
+    let (admission, format, namespace_rules) = (
+        seeker.admission.clone(),
+        seeker.format(),
+        seeker.namespace_rules(),
+    );
     let own_cluster = seeker.own_cluster();
     let (ready, is_ready) = watch::channel(false);
     let inspector = Inspector {
@@ -79,7 +83,7 @@ pub async fn start(
         frontends,
         metrics,
         format: format.clone(),
-        book: book.clone(),
+        namespace_rules: namespace_rules.clone(),
         shutdown: shutdown.clone(),
         hurry: Arc::clone(&hurry),
     };
@@ -101,7 +105,7 @@ pub async fn start(
         admission,
         format,
         own_cluster,
-        book,
+        namespace_rules,
         task,
     })
 }
@@ -160,7 +164,7 @@ struct Startup {
     frontends: Frontends,
     metrics: Arc<Metrics>,
     format: watch::Receiver<Format>,
-    book: watch::Receiver<Arc<RuleBook>>,
+    namespace_rules: watch::Receiver<Arc<NamespaceRules>>,
     shutdown: watch::Receiver<bool>,
     /// Ends the drain delay early.
     hurry: Arc<Notify>,
@@ -179,7 +183,7 @@ async fn serve(
         frontends,
         metrics,
         format,
-        book,
+        namespace_rules,
         shutdown,
         hurry,
     } = startup;
@@ -203,7 +207,7 @@ async fn serve(
     let (histories, tokens) = (
         Histories::new(
             mesh.handle(),
-            book.clone(),
+            namespace_rules.clone(),
             metrics.history_reads.clone(),
             answers.clone(),
             rounds.clone(),
@@ -220,7 +224,7 @@ async fn serve(
         tokens: tokens.clone(),
         users: users.clone(),
         budget: budget.clone(),
-        book: Arc::clone(&book.borrow()),
+        namespace_rules: Arc::clone(&namespace_rules.borrow()),
     };
     for number in 0..config.workers.clamp(1, core::workers::WORKERS_MAX) {
         let (handle, ended) = worker::spawn(
@@ -266,7 +270,7 @@ async fn serve(
         members: crate::members::Members::new(mesh.handle(), answers.clone(), rounds),
         tokens: tokens.clone(),
         format,
-        book,
+        namespace_rules,
         bodies: SharedLedger::new(
             Resource::Bodies,
             config.limits.shares.in_flight_bytes,

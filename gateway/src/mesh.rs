@@ -14,7 +14,7 @@ use output::Output;
 use proto::channel::ChannelKey;
 use proto::id::{ClusterUuid, NodeId};
 use proto::message::{GatewayBeat, Message, Request, SharedBatch};
-use proto::rules::RuleBook;
+use proto::rules::NamespaceRules;
 use proto::senders::Senders;
 use proto::subject::Address;
 use proto::time::{Timestamp, UnixTime};
@@ -80,7 +80,7 @@ pub(crate) struct Mesh {
     memory: budget::Part,
     senders: Senders,
     /// The rules that the workers have.
-    book: Arc<RuleBook>,
+    namespace_rules: Arc<NamespaceRules>,
     revocations: RevocationsOutput,
     callers: Callers,
     /// Those of the present round.
@@ -324,12 +324,12 @@ impl Mesh {
     ) -> Result<(), Error> {
         self.output.set_format(self.edge.format());
         self.memory.set(self.edge.memory());
-        if !Arc::ptr_eq(&self.book, self.edge.rules()) {
-            self.book = Arc::clone(self.edge.rules());
-            self.output.set_book(&self.book);
+        if !Arc::ptr_eq(&self.namespace_rules, self.edge.rules()) {
+            self.namespace_rules = Arc::clone(self.edge.rules());
+            self.output.set_namespace_rules(&self.namespace_rules);
             for mailbox in workers {
                 mailbox
-                    .send(worker::Input::Rules(Arc::clone(&self.book)))
+                    .send(worker::Input::Rules(Arc::clone(&self.namespace_rules)))
                     .await;
             }
         }
@@ -452,7 +452,8 @@ impl Mesh {
             mailboxes: workers,
         };
         let place_of = |key: &ChannelKey| self.edge.place_of(key);
-        let input = worker::Input::from_step(Timestamp::now(), &self.book, key, step, place_of);
+        let input =
+            worker::Input::from_step(Timestamp::now(), &self.namespace_rules, key, step, place_of);
         if let worker::Input::Broadcast(broadcast) = &input
             && self
                 .frontends

@@ -147,7 +147,7 @@ pub(crate) struct Environment {
     pub(crate) users: crate::core::admission::users::UserCounts,
     pub(crate) budget: Budget,
     /// The rules at the start. The mesh sends later ones.
-    pub(crate) book: Arc<proto::rules::RuleBook>,
+    pub(crate) namespace_rules: Arc<proto::rules::NamespaceRules>,
 }
 
 /// Sends inputs and connections to a worker.

@@ -1,12 +1,12 @@
 //! The rules of a channel. They follow from its app, its namespace and its name, and only this
 //! module derives them.
 
-mod book;
+mod namespace_rules;
 
 use crate::channel::{ChannelKey, ChannelKind};
 use crate::mastodon;
 use crate::namespace::{ClientHistory, HistoryLimits, Namespaces, Presence, Slow, Standby};
-pub use book::{Origin, RuleBook};
+pub use namespace_rules::{NamespaceRules, Origin};
 
 /// How owners and gateways treat one channel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

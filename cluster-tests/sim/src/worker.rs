@@ -27,7 +27,7 @@ use proto::console::Event;
 use proto::id::{ConnectionId, GatewayRef};
 use proto::position::GapReason;
 use proto::position::{Offset, Position};
-use proto::rules::RuleBook;
+use proto::rules::NamespaceRules;
 use proto::time::{Timestamp, UnixTime};
 
 use super::client::crowd::{self, Guest};
@@ -84,7 +84,7 @@ pub struct Worker {
     app: Arc<App>,
     protected_app: Arc<App>,
     /// The rules for event streams, whose route decides.
-    book: Arc<RuleBook>,
+    namespace_rules: Arc<NamespaceRules>,
     mistake: Option<Mistake>,
     clients: Vec<Client>,
     visitors: Vec<Visitor>,
@@ -106,7 +106,7 @@ impl Worker {
         gateway: GatewayRef,
         now: Timestamp,
         setup: &Setup,
-        book: &Arc<RuleBook>,
+        namespace_rules: &Arc<NamespaceRules>,
     ) -> Self {
         let Setup {
             features, mistake, ..
@@ -120,14 +120,14 @@ impl Worker {
             outbox_bytes_max: 4 * 1_024,
             outbox_age_max: Duration::from_secs(20),
             budget_bytes: 64 * 1_024,
-            book: Arc::clone(book),
+            namespace_rules: Arc::clone(namespace_rules),
         };
         Self {
             id,
             core: worker::Worker::new(id, config, now),
             app: with_list(client::app(counts), setup.listed_max),
             protected_app: with_list(client::protected_app(counts), setup.listed_max),
-            book: Arc::clone(book),
+            namespace_rules: Arc::clone(namespace_rules),
             mistake,
             queries: Vec::new(),
             resume_gaps: Vec::new(),
@@ -148,9 +148,9 @@ impl Worker {
     }
 
     /// The route has new rules at once, and the worker in the order of its inputs.
-    pub fn set_rules(&mut self, book: &Arc<RuleBook>) {
-        self.book = Arc::clone(book);
-        self.push(Input::Rules(Arc::clone(book)));
+    pub fn set_rules(&mut self, namespace_rules: &Arc<NamespaceRules>) {
+        self.namespace_rules = Arc::clone(namespace_rules);
+        self.push(Input::Rules(Arc::clone(namespace_rules)));
     }
 
     /// Adds an input.
@@ -200,7 +200,7 @@ impl Worker {
                 // The token of a stream names all its channels.
                 let caller = Caller {
                     proof: Proof::Approval,
-                    ..Caller::new(&app, &self.book, Principal::Client)
+                    ..Caller::new(&app, &self.namespace_rules, Principal::Client)
                 };
                 let authorize = |key: &ChannelKey| {
                     caller

@@ -77,10 +77,13 @@ fn wholes(found: &BTreeMap<String, Digests>) -> BTreeMap<String, u64> {
 }
 
 pub(super) async fn at_gateway(gateway: &GatewayHandles, salt: u64, by_app: bool) -> Reply {
-    let (apps, book) = (Arc::clone(&gateway.apps.borrow()), gateway.book());
+    let (apps, namespace_rules) = (
+        Arc::clone(&gateway.apps.borrow()),
+        gateway.namespace_rules(),
+    );
     // Thousands of apps take some milliseconds.
     let digests = tokio::task::spawn_blocking(move || {
-        let mut digests = Digests::of(&apps, &book, env!("CARGO_PKG_VERSION"), salt);
+        let mut digests = Digests::of(&apps, &namespace_rules, env!("CARGO_PKG_VERSION"), salt);
         digests.apps.retain(|_, _| by_app);
         json!(digests)
     });

@@ -15,7 +15,7 @@ use proto::app::{App, Apps};
 use proto::console::Subject;
 use proto::id::AppId;
 use proto::inspection::{Answer, Question};
-use proto::rules::RuleBook;
+use proto::rules::NamespaceRules;
 use proto::subject::Address;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -52,15 +52,15 @@ pub(super) struct GatewayHandles {
     pub(super) admission: gateway::SharedAdmission,
     pub(super) apps: watch::Receiver<Arc<Apps>>,
     pub(super) serves_mastodon: bool,
-    book: watch::Receiver<Arc<RuleBook>>,
+    namespace_rules: watch::Receiver<Arc<NamespaceRules>>,
     /// The port for clients, and whether it has TLS.
     pub(super) port: (u16, bool),
 }
 
 impl GatewayHandles {
     /// The rules of channels in force.
-    pub(super) fn book(&self) -> Arc<RuleBook> {
-        Arc::clone(&self.book.borrow())
+    pub(super) fn namespace_rules(&self) -> Arc<NamespaceRules> {
+        Arc::clone(&self.namespace_rules.borrow())
     }
 
     /// The app with exactly this id.
@@ -99,7 +99,7 @@ impl Errands {
             admission: part.admission.clone(),
             apps: part.apps.clone(),
             serves_mastodon: part.mastodon.is_some(),
-            book: part.book.clone(),
+            namespace_rules: part.namespace_rules.clone(),
             port: (part.port, part.has_tls),
         });
     }

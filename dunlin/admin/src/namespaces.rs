@@ -6,7 +6,7 @@ use admin_core::wire::vitals::{KEYS_MAX, PendingSettings};
 use proto::format::Format;
 use proto::namespace::Namespaces;
 use proto::payload::PayloadLimit;
-use proto::rules::RuleBook;
+use proto::rules::NamespaceRules;
 use proto_bus::conditions::{self, of_processes::NAMESPACE_IGNORED};
 
 use super::reporter::Parts;
@@ -16,7 +16,7 @@ use super::{Admin, Role};
 #[derive(Default)]
 pub(super) struct NamespaceReview {
     /// `None` before the first review. A node has no rules.
-    reviewed: Option<Option<Arc<RuleBook>>>,
+    reviewed: Option<Option<Arc<NamespaceRules>>>,
     limit: PayloadLimit,
     /// Why a node cannot send its table.
     excess: Option<String>,
@@ -29,23 +29,29 @@ impl NamespaceReview {
         let Some(own) = own(parts) else {
             return;
         };
-        let book = parts
+        let namespace_rules = parts
             .gateway
             .as_ref()
-            .map(|part| Arc::clone(&part.book.borrow()));
-        let address = |book: &Option<Arc<RuleBook>>| book.as_ref().map(Arc::as_ptr);
+            .map(|part| Arc::clone(&part.namespace_rules.borrow()));
+        let address = |namespace_rules: &Option<Arc<NamespaceRules>>| {
+            namespace_rules.as_ref().map(Arc::as_ptr)
+        };
         let limit = admin.relay.bus.payload_limit();
-        if self.reviewed.as_ref().map(address) != Some(address(&book)) || self.limit != limit {
+        if self.reviewed.as_ref().map(address) != Some(address(&namespace_rules))
+            || self.limit != limit
+        {
             let shadowed = own.shadowed().map(|(entry, earlier)| {
                 let why = format!("it never applies, because the earlier entry with {earlier} has all its channels");
                 (entry.to_string(), why)
             });
-            let conflicts = book.iter().flat_map(|book| book.conflicts());
+            let conflicts = namespace_rules
+                .iter()
+                .flat_map(|namespace_rules| namespace_rules.conflicts());
             self.excess = parts.node.as_ref().and_then(|_| own.excess(limit));
             let excess = self.excess.clone().map(|why| ("all entries".into(), why));
             let causes = shadowed.chain(conflicts).chain(excess);
             conditions::replace(NAMESPACE_IGNORED, &causes.collect());
-            (self.reviewed, self.limit) = (Some(book), limit);
+            (self.reviewed, self.limit) = (Some(namespace_rules), limit);
         }
         if !self.has_seen_format && (admin.ready)().is_ok() {
             self.has_seen_format = true;

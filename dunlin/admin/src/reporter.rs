@@ -27,7 +27,7 @@ use proto::id::{GatewayId, GatewayRef, Incarnation, NodeId};
 use proto::inspection::{Answer, Question};
 use proto::namespace::Namespaces;
 use proto::outcome::Verdict;
-use proto::rules::RuleBook;
+use proto::rules::NamespaceRules;
 use proto::subject::Address;
 use proto::time::{Timestamp, UnixTime};
 use proto_bus::conditions::{self, of_clients, of_nodes};
@@ -78,7 +78,7 @@ pub struct GatewayPart {
     pub mastodon: Option<Arc<gateway::protocol::mastodon::Mastodon>>,
     /// Those of its own file.
     pub namespaces: Namespaces,
-    pub book: watch::Receiver<Arc<RuleBook>>,
+    pub namespace_rules: watch::Receiver<Arc<NamespaceRules>>,
     /// The port on which it listens for clients.
     pub port: u16,
     pub has_tls: bool,

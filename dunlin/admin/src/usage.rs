@@ -53,12 +53,16 @@ pub(super) fn at_gateway(
         .iter()
         .flat_map(|listing| page(&listing.borrow(), range))
         .collect();
-    let (served_apps, book) = (Arc::clone(&gateway.apps.borrow()), gateway.book());
+    let (served_apps, namespace_rules) = (
+        Arc::clone(&gateway.apps.borrow()),
+        gateway.namespace_rules(),
+    );
     for app in &mut apps {
         let id = app.id.clone();
         // Its port belongs to Mastodon alone.
         let served = gateway.app(&id).filter(|_| !gateway.serves_mastodon);
-        app.access = served.map(|app| AppAccess::of(&app, (&served_apps, &book), gateway.port));
+        app.access =
+            served.map(|app| AppAccess::of(&app, (&served_apps, &namespace_rules), gateway.port));
         let connections = gateway.admission.connections_of(&id);
         app.measure(
             connections.into(),

@@ -10,7 +10,7 @@ use proto::app::{App, Secret};
 use proto::channel::{Alphabet, ChannelName};
 use proto::namespace::Presence;
 use proto::revocation::RevocationState;
-use proto::rules::RuleBook;
+use proto::rules::NamespaceRules;
 use proto::time::UnixTime;
 use serde_json::json;
 
@@ -139,7 +139,7 @@ impl Attempt<'_> {
     fn listed<A>(&self, decided: Decided<A>) -> Decided<A> {
         let rules = self
             .caller
-            .book
+            .namespace_rules
             .rules(decided.as_ref().map_err(|cell| *cell)?.0.key());
         let is_shown =
             |presence| presence == Presence::List || self.caller.principal == Principal::Client;
@@ -199,7 +199,11 @@ impl Attempt<'_> {
     }
 }
 
-fn cell(app: &App, book: &RuleBook, [credential, action, channel]: [&str; 3]) -> &'static str {
+fn cell(
+    app: &App,
+    namespace_rules: &NamespaceRules,
+    [credential, action, channel]: [&str; 3],
+) -> &'static str {
     let second = grant(app, "token").ok().flatten();
     let grant = grant(app, credential);
     let settings = app.centrifuge.as_ref().unwrap();
@@ -224,7 +228,7 @@ fn cell(app: &App, book: &RuleBook, [credential, action, channel]: [&str; 3]) ->
     let grant = grant.ok().flatten();
     let caller = Caller {
         grant: grant.as_ref(),
-        ..Caller::new(app, book, principal)
+        ..Caller::new(app, namespace_rules, principal)
     };
     Attempt {
         caller,
@@ -239,7 +243,7 @@ fn cell(app: &App, book: &RuleBook, [credential, action, channel]: [&str; 3]) ->
 fn the_core_decides_each_cell_as_it_is_written() {
     let mut file = File::parse(&(APPS.replace("BACKEND", "127.0.0.1:1") + REVOCABLE)).unwrap();
     file.sections.apps.push(crate::Dev::app(false).unwrap());
-    let book = crate::namespaces(&file.sections.namespaces).into();
+    let namespace_rules = crate::keys::namespaces::of(&file.sections.namespaces).into();
     let apps = Vec::from_iter(file.sections.apps.iter().map(|app| app.app()));
     let (mut ids, mut cells, mut wrong) = ("", 0, Vec::new());
     for line in TABLE.lines().skip_while(|line| !line.starts_with("app ")) {
@@ -260,7 +264,8 @@ fn the_core_decides_each_cell_as_it_is_written() {
             let app = apps.iter().find(|app| app.id.as_str() == id).expect(id);
             for credential in credentials.split(',') {
                 for action in actions.split(',') {
-                    let decide = |(_, channel)| cell(app, &book, [credential, action, channel]);
+                    let decide =
+                        |(_, channel)| cell(app, &namespace_rules, [credential, action, channel]);
                     let decided = Vec::from_iter(entries("channel").map(decide));
                     cells += decided.len();
                     if decided != written {

@@ -116,7 +116,7 @@ pub(crate) async fn start<C: AppsConfig>(
         follower: follower.mailbox.clone(),
         mastodon,
         namespaces,
-        book: gateway.book.clone(),
+        namespace_rules: gateway.namespace_rules.clone(),
         port: gateway.address.port(),
         has_tls,
     };

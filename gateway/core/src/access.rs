@@ -24,7 +24,7 @@ use proto::content::Content;
 use proto::error::ErrorCode;
 use proto::id::ConnectionId;
 use proto::message::CommandKind;
-use proto::rules::RuleBook;
+use proto::rules::NamespaceRules;
 use proto::time::UnixTime;
 use sha2::{Digest, Sha512};
 
@@ -48,7 +48,7 @@ pub struct Caller<'a> {
     /// Its app.
     pub app: &'a App,
     /// The rules of channels.
-    pub book: &'a RuleBook,
+    pub namespace_rules: &'a NamespaceRules,
     /// How it has reached the app.
     pub principal: Principal<'a>,
     /// Its valid token of the app or of an issuer.
@@ -102,10 +102,14 @@ pub struct Authorization<A> {
 
 impl<'a> Caller<'a> {
     /// A caller without a token and without a subscription.
-    pub fn new(app: &'a App, book: &'a RuleBook, principal: Principal<'a>) -> Self {
+    pub fn new(
+        app: &'a App,
+        namespace_rules: &'a NamespaceRules,
+        principal: Principal<'a>,
+    ) -> Self {
         Self {
             app,
-            book,
+            namespace_rules,
             principal,
             grant: None,
             proof: Proof::None,

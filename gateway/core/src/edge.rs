@@ -30,7 +30,7 @@ use proto::namespace::Namespaces;
 use proto::payload::PayloadLimit;
 use proto::presence::Member;
 use proto::quota::Quota;
-use proto::rules::RuleBook;
+use proto::rules::NamespaceRules;
 use proto::shard::{Fence, MapUpdate, ShardId};
 use proto::time::{Timers, Timestamp, UnixTime};
 
@@ -366,8 +366,8 @@ impl Edge {
     }
 
     /// The rules in force. If they are another snapshot after an input, the driver passes them on.
-    pub fn rules(&self) -> &Arc<RuleBook> {
-        self.cluster.tables.book()
+    pub fn rules(&self) -> &Arc<NamespaceRules> {
+        self.cluster.tables.namespace_rules()
     }
 
     /// The revocations of users. If they are another snapshot after an input, the driver passes them to
@@ -681,7 +681,7 @@ impl Edge {
                 timers: &mut self.timers,
                 effects,
             },
-            book: self.cluster.tables.book(),
+            namespace_rules: self.cluster.tables.namespace_rules(),
             channels: &mut self.channels,
             joins: &mut self.joins,
             passes: &mut self.passes,

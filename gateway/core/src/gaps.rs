@@ -3,7 +3,7 @@
 use proto::channel::ChannelKey;
 use proto::namespace::Standby;
 use proto::position::GapReason;
-use proto::rules::RuleBook;
+use proto::rules::NamespaceRules;
 
 /// How status counts a gap.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,9 +18,16 @@ pub enum GapKind {
 
 impl GapKind {
     /// `resumes`: the gap answers the cursor of a client.
-    pub fn of(book: &RuleBook, key: &ChannelKey, reason: GapReason, resumes: bool) -> Self {
+    pub fn of(
+        namespace_rules: &NamespaceRules,
+        key: &ChannelKey,
+        reason: GapReason,
+        resumes: bool,
+    ) -> Self {
         match reason {
-            GapReason::NewEpoch if book.rules(key).standby == Standby::None => Self::Reset,
+            GapReason::NewEpoch if namespace_rules.rules(key).standby == Standby::None => {
+                Self::Reset
+            }
             GapReason::Expired | GapReason::Ahead | GapReason::Forgotten if resumes => Self::Late,
             _ => Self::Loss,
         }

@@ -130,7 +130,7 @@ impl<S: io::Write> Worker<S> {
     pub fn new(id: WorkerId, config: Config, now: Timestamp) -> Self {
         Self {
             id,
-            channels: Channels::new(Arc::clone(&config.book)),
+            channels: Channels::new(Arc::clone(&config.namespace_rules)),
             clients: Clients::new(id, config, now),
             presence: Presence::default(),
             growth: Growth::default(),
@@ -289,7 +289,9 @@ impl<S: io::Write> Worker<S> {
                     clients.notify(hub, client, Notice::Announcement(&announcement));
                 }
             }
-            Input::Rules(book) => rules::replace(clients, &mut self.channels, book),
+            Input::Rules(namespace_rules) => {
+                rules::replace(clients, &mut self.channels, namespace_rules)
+            }
             Input::Revocations(revocations) => clients.set_revocations(revocations),
             Input::Move(most, order) => self.moving.move_clients(clients, hub, most, &order),
         }

@@ -6,7 +6,7 @@ use proto::codec;
 use proto::format::Format;
 use proto::id::{ClusterUuid, GatewayRef, NodeId};
 use proto::message::{Message, Request, Requests};
-use proto::rules::RuleBook;
+use proto::rules::NamespaceRules;
 use proto::senders::OwnCluster;
 use proto::subject::{Address, ClusterName, Subject};
 use proto_bus::{BusHandle, Switcher};
@@ -25,7 +25,7 @@ pub(super) struct Output {
     pub(super) switcher: Switcher,
     pub(super) metrics: Arc<Metrics>,
     pub(super) format: watch::Sender<Format>,
-    pub(super) book: watch::Sender<Arc<RuleBook>>,
+    pub(super) namespace_rules: watch::Sender<Arc<NamespaceRules>>,
 }
 
 impl Output {
@@ -36,9 +36,12 @@ impl Output {
     }
 
     /// Shows new rules to routes, metrics and operators.
-    pub(super) fn set_book(&self, book: &Arc<RuleBook>) {
-        self.metrics.subscriptions.set_book(book);
-        self.book.send_replace(Arc::clone(book));
+    pub(super) fn set_namespace_rules(&self, namespace_rules: &Arc<NamespaceRules>) {
+        self.metrics
+            .subscriptions
+            .set_namespace_rules(namespace_rules);
+        self.namespace_rules
+            .send_replace(Arc::clone(namespace_rules));
     }
 
     pub(super) fn request(

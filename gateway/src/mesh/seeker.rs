@@ -8,7 +8,7 @@ use proto::codec;
 use proto::format::Format;
 use proto::inspection::Answer;
 use proto::message::Message;
-use proto::rules::RuleBook;
+use proto::rules::NamespaceRules;
 use proto::senders::{OwnCluster, Senders};
 use proto::split::Split;
 use proto::subject::{Address, Subject};
@@ -88,7 +88,7 @@ impl Seeker {
                 bus,
                 metrics,
                 format: watch::Sender::default(),
-                book: watch::Sender::new(Arc::new(config.namespaces.clone().into())),
+                namespace_rules: watch::Sender::new(Arc::new(config.namespaces.clone().into())),
             },
             revocations: RevocationsOutput::new(config.apps.clone()),
             config,
@@ -113,8 +113,8 @@ impl Seeker {
     }
 
     /// The rules of channels. They have those of a node when the gateway serves.
-    pub(crate) fn book(&self) -> watch::Receiver<Arc<RuleBook>> {
-        self.output.book.subscribe()
+    pub(crate) fn namespace_rules(&self) -> watch::Receiver<Arc<NamespaceRules>> {
+        self.output.namespace_rules.subscribe()
     }
 
     /// The revocations of users.
@@ -220,7 +220,7 @@ impl Seeker {
             .with_format(*self.output.format.borrow())
             .with_own_namespaces(config.namespaces.clone());
         self.output.uuid = Some(map.cluster);
-        self.output.set_book(edge.rules());
+        self.output.set_namespace_rules(edge.rules());
         self.revocations.follow_apps(&mut edge);
         let mesh = Mesh {
             memory: self.budget.part(0),
@@ -229,7 +229,7 @@ impl Seeker {
             output: self.output,
             inboxes: self.inboxes,
             handle: self.handle.with_shards(edge.shards()),
-            book: Arc::clone(edge.rules()),
+            namespace_rules: Arc::clone(edge.rules()),
             edge,
             senders: Senders::of_map(Timestamp::now(), &map),
             revocations: self.revocations,

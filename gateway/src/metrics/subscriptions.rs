@@ -7,7 +7,7 @@ use gateway_core::gaps::GapKind;
 use prometheus::{IntCounter, IntCounterVec, IntGauge};
 use proto::channel::ChannelKey;
 use proto::position::GapReason;
-use proto::rules::RuleBook;
+use proto::rules::NamespaceRules;
 
 use super::{LiveGaps, Registrar};
 
@@ -27,7 +27,7 @@ pub(crate) struct SubscriptionMetrics {
     recoveries_recovered: IntCounter,
     recoveries_not_needed: IntCounter,
     live_gaps: Mutex<LiveGaps>,
-    book: Mutex<Arc<RuleBook>>,
+    namespace_rules: Mutex<Arc<NamespaceRules>>,
 }
 
 impl SubscriptionMetrics {
@@ -67,7 +67,7 @@ impl SubscriptionMetrics {
             recoveries_recovered: recoveries.with_label_values(&["recovered"]),
             recoveries_not_needed: recoveries.with_label_values(&["not_needed"]),
             live_gaps: Mutex::default(),
-            book: Mutex::default(),
+            namespace_rules: Mutex::default(),
         };
         for reason in GapReason::ALL {
             metrics.gaps_announced.with_label_values(&[reason.as_str()]);
@@ -103,8 +103,11 @@ impl SubscriptionMetrics {
     }
 
     /// Sets the rules, which decide how gaps count.
-    pub(crate) fn set_book(&self, book: &Arc<RuleBook>) {
-        *self.book.lock().unwrap_or_else(PoisonError::into_inner) = Arc::clone(book);
+    pub(crate) fn set_namespace_rules(&self, namespace_rules: &Arc<NamespaceRules>) {
+        *self
+            .namespace_rules
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = Arc::clone(namespace_rules);
     }
 
     /// Counts a gap for all subscribers of a channel.
@@ -122,7 +125,10 @@ impl SubscriptionMetrics {
         self.gaps_announced
             .with_label_values(&[reason.as_str()])
             .inc();
-        let known = self.book.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = self
+            .namespace_rules
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         let mut gaps = self.live_gaps();
         match GapKind::of(&known, key, reason, resumes) {
             GapKind::Late => return gaps.late += 1,

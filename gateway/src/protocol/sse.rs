@@ -164,12 +164,12 @@ fn authorize(
     if let Some(user) = grant.and_then(|grant| grant.user.as_ref()) {
         attempt.applicant.user.get_or_init(|| Arc::clone(&user.id));
     }
-    let book = attempt.context.book();
+    let namespace_rules = attempt.context.namespace_rules();
     let caller = Caller {
         grant,
         // Unlike an approval, an order opens no channel of a user. A stream gets that only with a token.
         proof: if is_signed { Proof::Order } else { Proof::None },
-        ..Caller::new(app, &book, Principal::Client)
+        ..Caller::new(app, &namespace_rules, Principal::Client)
     };
     let authorize = |(channel, cursor): (&ChannelName, &Option<Position>)| {
         let refuse = |code, why: &dyn std::fmt::Display| {
@@ -180,7 +180,7 @@ fn authorize(
             Problem::new(code, format!("{channel}: {why}"))
         };
         if !is_signed {
-            let rules = book.rules(&app.channel(channel.clone()));
+            let rules = namespace_rules.rules(&app.channel(channel.clone()));
             check_stream(app, &rules, grant).map_err(|rule| refuse(rule.code(), &rule))?;
         }
         let authorization = caller

@@ -92,7 +92,7 @@ impl Worker {
             tokens,
             users,
             budget,
-            book,
+            namespace_rules,
         } = environment;
         let workers = config.workers.clamp(1, WORKERS_MAX);
         let of_core = worker::Config {
@@ -102,7 +102,7 @@ impl Worker {
             outbox_bytes_max: config.outbox.bytes_max,
             outbox_age_max: config.outbox.age_max,
             budget_bytes: config.outbox.total_bytes_max / workers,
-            book,
+            namespace_rules,
         };
         Self {
             state: Mutex::new(State {

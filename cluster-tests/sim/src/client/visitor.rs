@@ -13,7 +13,7 @@ use gateway_core::token::{self, Claims};
 use gateway_core::worker::NewClient;
 use proto::app::App;
 use proto::channel::{ChannelKey, ChannelName};
-use proto::rules::RuleBook;
+use proto::rules::NamespaceRules;
 use proto::time::UnixTime;
 use serde_json::{Value, json};
 
@@ -101,7 +101,7 @@ pub struct Visitor {
 
 impl Visit {
     /// Its session. The routes check no revocation state here, as if each revocation came just after their check.
-    pub fn session(&self, book: &RuleBook) -> NewClient {
+    pub fn session(&self, namespace_rules: &NamespaceRules) -> NewClient {
         let app = Arc::new(app());
         let session = match self.protocol {
             Protocol::Pusher => pusher::session(),
@@ -111,7 +111,7 @@ impl Visit {
             Protocol::EventStream => {
                 let caller = Caller {
                     proof: Proof::Approval,
-                    ..Caller::new(&app, book, Principal::Client)
+                    ..Caller::new(&app, namespace_rules, Principal::Client)
                 };
                 let Credential { user, issued_at } = self.credential;
                 sse::session(sse::Request {

@@ -19,7 +19,7 @@ use proto::error::ErrorCode;
 use proto::message::{HistoryPage, QueryAnswer, QueryKind, Read, ReadFrom};
 use proto::position::{Offset, Position};
 use proto::revocation::Revocation;
-use proto::rules::RuleBook;
+use proto::rules::NamespaceRules;
 use proto::time::{Timestamp, UnixTime};
 
 use crate::client::{crowd, visitor};
@@ -83,7 +83,7 @@ impl Queries {
         &mut self,
         now: Timestamp,
         (ticket, result): (Ticket, Result<QueryAnswer, ErrorCode>),
-        book: &RuleBook,
+        namespace_rules: &NamespaceRules,
         mistake: Option<Mistake>,
         facts: &mut Vec<Fact>,
     ) {
@@ -108,7 +108,11 @@ impl Queries {
             (Query::Rewind(worker, rewinder), Ok(QueryAnswer::History(page))) => {
                 record(&rewinder.read, &page, requested_at, facts);
                 let key = &rewinder.read.key;
-                let page = Arc::new(Rewound::new(&rewinder.read, &page, &book.rules(key)));
+                let page = Arc::new(Rewound::new(
+                    &rewinder.read,
+                    &page,
+                    &namespace_rules.rules(key),
+                ));
                 self.answers
                     .push((now, worker, Input::Rewound(rewinder, Ok(page))));
             }

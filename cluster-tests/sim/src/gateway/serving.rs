@@ -17,7 +17,7 @@ use proto::id::{GatewayRef, Incarnation, NodeId};
 use proto::link::Receiver;
 use proto::message::{Batch, CommandKind, QueryAnswer};
 use proto::position::Position;
-use proto::rules::RuleBook;
+use proto::rules::NamespaceRules;
 use proto::time::Timestamp;
 
 use super::crowding::Stories;
@@ -44,7 +44,7 @@ pub(super) struct Serving {
     database: Database,
     filter: Filter,
     /// The rules that the workers have.
-    book: Arc<RuleBook>,
+    namespace_rules: Arc<NamespaceRules>,
     /// The unanswered requests that require a standby.
     requiring: HashSet<Ticket>,
     pub(super) me: GatewayRef,
@@ -84,7 +84,7 @@ impl Serving {
         setup: &Setup,
     ) -> Self {
         let mistake = setup.mistake;
-        let book = match mistake {
+        let namespace_rules = match mistake {
             Some(Mistake::NodesTablesIgnored) => Arc::new((*setup.namespaces).clone().into()),
             _ => Arc::clone(edge.rules()),
         };
@@ -100,9 +100,9 @@ impl Serving {
             revoking: Revoking::new(edge.revocations()),
             edge,
             workers: (0..WORKERS as u8)
-                .map(|number| Worker::new(number, me.clone(), now, setup, &book))
+                .map(|number| Worker::new(number, me.clone(), now, setup, &namespace_rules))
                 .collect(),
-            book,
+            namespace_rules,
             me,
             number,
             queries: Queries::default(),
@@ -191,12 +191,12 @@ impl Serving {
 
     /// Gives the workers the rules of the edge, if those have changed.
     pub(super) fn pass_rules(&mut self, out: &mut Outgoing) {
-        if !Arc::ptr_eq(&self.book, self.edge.rules())
+        if !Arc::ptr_eq(&self.namespace_rules, self.edge.rules())
             && self.mistake != Some(Mistake::NodesTablesIgnored)
         {
-            self.book = Arc::clone(self.edge.rules());
+            self.namespace_rules = Arc::clone(self.edge.rules());
             for worker in &mut self.workers {
-                worker.set_rules(&self.book);
+                worker.set_rules(&self.namespace_rules);
                 out.woken.insert(worker.id);
             }
         }
@@ -213,7 +213,7 @@ impl Serving {
         self.queries.receive(
             now,
             (ticket, result),
-            &self.book,
+            &self.namespace_rules,
             self.mistake,
             &mut out.facts,
         );

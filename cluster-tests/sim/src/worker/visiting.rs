@@ -17,7 +17,7 @@ impl Worker {
         let opening = Opening {
             socket,
             head: Bytes::from_static(if greeting.is_empty() { b":\n" } else { b"" }),
-            client: visit.session(&self.book),
+            client: visit.session(&self.namespace_rules),
             compresses: false,
             has_chunks: false,
         };

@@ -259,7 +259,7 @@ async fn channel(
         if app.is_some() || key.app == proto::mastodon::app() {
             part.gateway_rules = rules::at_gateway(
                 app.as_deref(),
-                &gateway.book(),
+                &gateway.namespace_rules(),
                 &key,
                 admin.role != Role::Gateway,
             );

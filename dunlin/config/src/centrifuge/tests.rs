@@ -116,8 +116,8 @@ fn only_one_app_has_the_bare_paths() {
 
 /// Whether a client with only the key may read the past of a channel. `None`: it may not subscribe.
 fn past_without_token(app: &App, channel: &str) -> Option<bool> {
-    let book = Default::default();
-    let caller = Caller::new(app, &book, Principal::Client);
+    let namespace_rules = Default::default();
+    let caller = Caller::new(app, &namespace_rules, Principal::Client);
     let authorization = caller
         .require::<Subscribe>(&channel.parse().unwrap())
         .ok()?;

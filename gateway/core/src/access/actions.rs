@@ -291,7 +291,7 @@ impl ReadMembers {
         };
         let options = namespace.options;
         require(
-            is_available(&caller.book.rules(key), options.presence),
+            is_available(&caller.namespace_rules.rules(key), options.presence),
             Rule::NoMembers,
         )?;
         let is_subscribed = caller.subscription.is_some();
@@ -392,14 +392,14 @@ impl Caller<'_> {
 
     fn check_history_kept(&self, key: &ChannelKey) -> Result<(), Rule> {
         require(
-            self.book.rules(key).history.publications > 0,
+            self.namespace_rules.rules(key).history.publications > 0,
             Rule::NoHistory,
         )
     }
 
     fn check_history_open(&self, key: &ChannelKey) -> Result<(), Rule> {
         require(
-            self.book.rules(key).client_history == ClientHistory::All,
+            self.namespace_rules.rules(key).client_history == ClientHistory::All,
             Rule::HistoryClosed,
         )
     }

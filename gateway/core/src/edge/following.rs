@@ -12,7 +12,7 @@ use proto::id::NodeId;
 use proto::message::{Joined, Leave, QueryAnswer, Request};
 use proto::position::Position;
 use proto::quota::Quota;
-use proto::rules::{RuleBook, Source};
+use proto::rules::{NamespaceRules, Source};
 use proto::shard::ShardId;
 
 use super::allowances::Allowances;
@@ -36,7 +36,7 @@ const RELEASES_MAX: usize = 64;
 
 pub(super) struct Following<'a> {
     pub(super) context: Context<'a>,
-    pub(super) book: &'a RuleBook,
+    pub(super) namespace_rules: &'a NamespaceRules,
     pub(super) channels: &'a mut Channels,
     pub(super) joins: &'a mut Joins,
     pub(super) passes: &'a mut Passes,
@@ -112,7 +112,7 @@ impl Following<'_> {
         key: ChannelKey,
         cursor: Option<Position>,
     ) {
-        let rules = self.book.rules(&key);
+        let rules = self.namespace_rules.rules(&key);
         let channel = self.address(key);
         let known = self.channels.get(channel.shard, &channel.key);
         let (is_new, is_first) = (known.is_none(), !known.is_some_and(Attachment::is_followed));
@@ -159,7 +159,7 @@ impl Following<'_> {
         let was_followed = attachment.is_followed();
         attachment.unfollow(worker);
         // Backends ask whether a channel is occupied. They do not ask that of users and feeds.
-        let rules = self.book.rules(&channel.key);
+        let rules = self.namespace_rules.rules(&channel.key);
         let is_asked =
             rules.source == Source::Publishers && !rules.is_of_user() && !channel.key.is_internal();
         if is_asked && !attachment.is_followed() && self.context.format >= Format::Four {

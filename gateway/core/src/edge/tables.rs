@@ -1,4 +1,4 @@
-//! The namespaces of each node, from which a gateway makes its [`RuleBook`].
+//! The namespaces of each node, from which a gateway makes its [`NamespaceRules`].
 //!
 //! A beat has the digest of its node's table, and the reply to a request for the map has the table.
 //! A node keeps its last table until its next one is known, and for a while after its last beat. Only
@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use proto::id::{Incarnation, NodeId, NodeRef};
 use proto::namespace::Namespaces;
-use proto::rules::RuleBook;
+use proto::rules::NamespaceRules;
 use proto::time::Timestamp;
 
 /// After how long without an answer a table is requested again.
@@ -32,7 +32,7 @@ pub(super) struct Tables {
     nodes: BTreeMap<Option<NodeId>, Holder>,
     /// The tables that some node has, by their digests.
     tables: BTreeMap<u64, Arc<Namespaces>>,
-    book: Arc<RuleBook>,
+    namespace_rules: Arc<NamespaceRules>,
     /// The time in which beats have arrived, and when the last one did.
     hearing: (Duration, Option<Timestamp>),
 }
@@ -56,7 +56,7 @@ impl Tables {
             own: Arc::default(),
             nodes: BTreeMap::new(),
             tables: BTreeMap::new(),
-            book: Arc::default(),
+            namespace_rules: Arc::default(),
             hearing: (Duration::ZERO, None),
         };
         all.insert(None, first);
@@ -69,8 +69,8 @@ impl Tables {
         self.rewrite();
     }
 
-    pub(super) fn book(&self) -> &Arc<RuleBook> {
-        &self.book
+    pub(super) fn namespace_rules(&self) -> &Arc<NamespaceRules> {
+        &self.namespace_rules
     }
 
     /// The digest of one node's table.
@@ -129,7 +129,7 @@ impl Tables {
         }
     }
 
-    /// Whether the table of an incarnation may be missing from the book. Until the first beat, the
+    /// Whether the table of an incarnation may be missing from the set of rules. Until the first beat, the
     /// first table stands for all nodes.
     pub(super) fn lacks(&self, node: &NodeRef) -> bool {
         let holder = self.nodes.get(&Some(node.id.clone()));
@@ -178,7 +178,7 @@ impl Tables {
 
     fn rewrite(&mut self) {
         let of_nodes = self.tables.values().cloned().collect();
-        self.book = Arc::new(RuleBook::new(Arc::clone(&self.own), of_nodes));
+        self.namespace_rules = Arc::new(NamespaceRules::new(Arc::clone(&self.own), of_nodes));
     }
 }
 
@@ -216,7 +216,7 @@ mod tests {
             app: "app".parse().unwrap(),
             channel: "room".parse().unwrap(),
         };
-        tables.book().rules(&key).client_history == ClientHistory::None
+        tables.namespace_rules().rules(&key).client_history == ClientHistory::None
     }
 
     fn beat(tables: &mut Tables, second: u64, node: usize, closes: bool, is_answered: bool) {

@@ -13,7 +13,7 @@ use proto::content::Content;
 use proto::outcome::Operation;
 use proto::position::Position;
 use proto::presence::{Promotion, User};
-use proto::rules::{ChannelRules, RuleBook};
+use proto::rules::{ChannelRules, NamespaceRules};
 use proto::time::Timestamp;
 
 use super::{Close, Encoded, Encoding, Note, Opaque, RequestId, SharedFrame};
@@ -37,7 +37,7 @@ pub struct Context<'a> {
     /// The subscriptions of the client. Those of this call are not among them yet.
     pub subscriptions: &'a dyn Subscriptions,
     pub(crate) activity_timeout: Duration,
-    pub(crate) book: &'a RuleBook,
+    pub(crate) namespace_rules: &'a NamespaceRules,
     /// Whether input waits, so that a pong may be unread.
     pub has_held_input: bool,
     /// Whether the connection has room for a call of a proxy. If not, a command that needs one has waited in vain.
@@ -349,7 +349,7 @@ impl Context<'_> {
 
     /// The client for a decision about access, before its credentials are added.
     pub fn caller<'c>(&'c self, principal: Principal<'c>) -> Caller<'c> {
-        Caller::new(self.connection.app(), self.book, principal)
+        Caller::new(self.connection.app(), self.namespace_rules, principal)
     }
 
     /// Checks that the client may have this many subscriptions.
@@ -382,7 +382,8 @@ impl Context<'_> {
 
     /// The rules of a channel in the client's app.
     pub fn rules(&self, channel: &ChannelName) -> ChannelRules<'_> {
-        self.book.rules(&self.connection.key(channel.clone()))
+        self.namespace_rules
+            .rules(&self.connection.key(channel.clone()))
     }
 
     /// Whether the client has subscribed to a channel.

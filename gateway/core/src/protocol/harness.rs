@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use proto::app::App;
 use proto::channel::ChannelKey;
-use proto::rules::RuleBook;
+use proto::rules::NamespaceRules;
 use proto::time::Timestamp;
 
 use super::{Action, Context, Frame, Session, Subscriptions};
@@ -20,7 +20,7 @@ pub(super) struct Harness {
     pub(super) output: Output,
     pub(super) subscriptions: Channels,
     pub(super) now: Timestamp,
-    pub(super) book: RuleBook,
+    pub(super) namespace_rules: NamespaceRules,
     kept: usize,
 }
 
@@ -61,7 +61,7 @@ impl Harness {
             connection: Connection::new(id, Arc::new(app), &Limits::default(), now),
             output: Output::new(false, now),
             subscriptions: Channels(0),
-            book: RuleBook::default(),
+            namespace_rules: NamespaceRules::default(),
             kept: 0,
             now,
         };
@@ -80,7 +80,7 @@ impl Harness {
             limits: &Limits::default(),
             subscriptions: &self.subscriptions,
             activity_timeout: Duration::from_secs(120),
-            book: &self.book,
+            namespace_rules: &self.namespace_rules,
             has_held_input: false,
             may_call_proxy: true,
             answer_room: usize::MAX,

@@ -10,7 +10,7 @@ use proto::error::ErrorCode;
 use proto::outcome::Operation;
 use proto::position::{Gap, Position};
 use proto::presence::User;
-use proto::rules::{ChannelRules, RuleBook, Source};
+use proto::rules::{ChannelRules, NamespaceRules, Source};
 
 use super::beginnings::{Beginning, Beginnings, Past};
 use super::client::OpenClient;
@@ -34,7 +34,7 @@ pub(super) struct Channels {
     pub(super) hub: Hub,
     pub(super) fanout: Fanout,
     pub(super) counting: Counting,
-    pub(super) book: Arc<RuleBook>,
+    pub(super) namespace_rules: Arc<NamespaceRules>,
     follows: Follows,
     /// The refused channels for which a signed client waits, until the edge knows that.
     signed: BTreeSet<ChannelKey>,
@@ -43,12 +43,12 @@ pub(super) struct Channels {
 }
 
 impl Channels {
-    pub(super) fn new(book: Arc<RuleBook>) -> Self {
+    pub(super) fn new(namespace_rules: Arc<NamespaceRules>) -> Self {
         Self {
             hub: Hub::default(),
             fanout: Fanout::default(),
             counting: Counting::default(),
-            book,
+            namespace_rules,
             follows: Follows::default(),
             signed: BTreeSet::new(),
             beginnings: Beginnings::default(),
@@ -57,7 +57,7 @@ impl Channels {
     }
 
     pub(super) fn rules(&self, key: &ChannelKey) -> ChannelRules<'_> {
-        self.book.rules(key)
+        self.namespace_rules.rules(key)
     }
 
     pub(super) fn subscribe<S: io::Write>(
@@ -144,7 +144,7 @@ impl Channels {
             },
         };
         let subscribed = self.insert(index, &key, wish);
-        let rules = self.book.rules(&key);
+        let rules = self.namespace_rules.rules(&key);
         self.counting.touch(open.connection.app(), &key, &rules);
         if let Subscribed::Already(position) = subscribed {
             // The first request of a pending subscription is still to be answered.
@@ -197,7 +197,7 @@ impl Channels {
     ) {
         if let Some(connection) = clients.connection(index) {
             self.counting
-                .touch(connection.app(), key, &self.book.rules(key));
+                .touch(connection.app(), key, &self.namespace_rules.rules(key));
         }
         self.beginnings.take(index, &key.channel);
         let is_by_client = !self.observe_stop(clients, index, key, None);
@@ -268,7 +268,8 @@ impl Channels {
     /// The number of subscribers may have changed in all channels of a client.
     pub(super) fn recount(&mut self, index: ConnectionIndex, app: &App) {
         for (key, _) in self.hub.channels_of(index) {
-            self.counting.touch(app, key, &self.book.rules(key));
+            self.counting
+                .touch(app, key, &self.namespace_rules.rules(key));
         }
     }
 

@@ -11,7 +11,7 @@ use proto::id::{AppId, ConnectionId, GatewayRef};
 use proto::message::Read;
 use proto::outcome::{Operation, Outcome};
 use proto::position::GapReason;
-use proto::rules::RuleBook;
+use proto::rules::NamespaceRules;
 use proto::shard::{Fence, ShardId};
 use proto::time::{Timestamp, UnixTime};
 
@@ -44,7 +44,7 @@ pub struct Config {
     /// Bytes that may wait for all clients of this worker.
     pub budget_bytes: usize,
     /// The rules of channels, until [`Input::Rules`].
-    pub book: Arc<RuleBook>,
+    pub namespace_rules: Arc<NamespaceRules>,
 }
 
 /// A connection that begins.
@@ -97,7 +97,7 @@ pub enum Input {
     /// Something that the shell of a protocol tells all its sessions.
     Announcement(Opaque),
     /// The rules of channels have changed.
-    Rules(Arc<RuleBook>),
+    Rules(Arc<NamespaceRules>),
     /// The revocations of users, or the leases on them, have changed. No snapshot may be left out.
     Revocations(Arc<Revocations>),
     /// Move this many clients to other gateways, if there are so many that can be moved.
@@ -311,12 +311,12 @@ impl Input {
     /// which its publications arrive.
     pub fn from_step(
         now: Timestamp,
-        book: &RuleBook,
+        namespace_rules: &NamespaceRules,
         key: ChannelKey,
         step: Step,
         origin: impl FnOnce(&ChannelKey) -> (ShardId, Fence),
     ) -> Self {
-        let rules = book.rules(&key);
+        let rules = namespace_rules.rules(&key);
         let broadcast = match step {
             Step::Deliver {
                 epoch, publication, ..

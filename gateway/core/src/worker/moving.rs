@@ -11,7 +11,7 @@ use std::time::Duration;
 use proto::app::App;
 use proto::id::AppId;
 use proto::namespace::{ClientHistory, HistoryLimits};
-use proto::rules::RuleBook;
+use proto::rules::NamespaceRules;
 use proto::time::Timestamp;
 
 use super::Count;
@@ -99,10 +99,17 @@ impl Traffic {
 
     /// Whether a client misses nothing if it reconnects now. One without channels has not shown
     /// that it resumes.
-    fn can_resume(&self, hub: &Hub, index: ConnectionIndex, book: &RuleBook) -> bool {
+    fn can_resume(
+        &self,
+        hub: &Hub,
+        index: ConnectionIndex,
+        namespace_rules: &NamespaceRules,
+    ) -> bool {
         let fits = |(channel, key)| {
-            book.rules(key).client_history == ClientHistory::All
-                && book.histories(key).all(|kept| self.fits(channel, kept))
+            namespace_rules.rules(key).client_history == ClientHistory::All
+                && namespace_rules
+                    .histories(key)
+                    .all(|kept| self.fits(channel, kept))
         };
         hub.subscriptions_of(index) > 0
             && hub
@@ -147,7 +154,7 @@ impl Moving {
         let candidates = |resumes: bool| {
             let matching = all.iter_open().filter(move |(index, client)| {
                 let misses_nothing = client.open().is_some_and(|open| open.session.resumes())
-                    && traffic.can_resume(hub, *index, &all.config.book);
+                    && traffic.can_resume(hub, *index, &all.config.namespace_rules);
                 misses_nothing == resumes && order.can_reconnect(client, now)
             });
             matching.map(move |(index, _)| (index, resumes))

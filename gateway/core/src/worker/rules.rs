@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use proto::channel::{ChannelKey, ChannelKind};
-use proto::rules::RuleBook;
+use proto::rules::NamespaceRules;
 
 use super::channels::Channels;
 use super::clients::Clients;
@@ -16,12 +16,12 @@ use crate::protocol::{Close, CloseReason};
 pub(super) fn replace<S: io::Write>(
     clients: &mut Clients<S>,
     channels: &mut Channels,
-    book: Arc<RuleBook>,
+    namespace_rules: Arc<NamespaceRules>,
 ) {
-    let old = std::mem::replace(&mut channels.book, Arc::clone(&book));
+    let old = std::mem::replace(&mut channels.namespace_rules, Arc::clone(&namespace_rules));
     let has_changed = |(key, _): (&ChannelKey, bool)| {
         key.channel.kind() == ChannelKind::Presence
-            && old.rules(key).presence != book.rules(key).presence
+            && old.rules(key).presence != namespace_rules.rules(key).presence
     };
     let members = clients
         .staying()
@@ -30,7 +30,7 @@ pub(super) fn replace<S: io::Write>(
         let message = "the setting presence of a channel has changed; connect again";
         clients.close_in_turn(index, Close::new(CloseReason::GoingAway, message));
     }
-    let is_hidden = |(key, _): (&ChannelKey, bool)| book.hides_more_than(&old, key);
+    let is_hidden = |(key, _): (&ChannelKey, bool)| namespace_rules.hides_more_than(&old, key);
     let hub = &channels.hub;
     let waiting = (clients.staying())
         .filter(|index| hub.is_pending(*index) && hub.channels_of(*index).any(is_hidden));
@@ -38,5 +38,5 @@ pub(super) fn replace<S: io::Write>(
         let message = "the setting client_history of a channel has changed; connect again";
         clients.close(index, &Close::new(CloseReason::GoingAway, message));
     }
-    clients.config.book = book;
+    clients.config.namespace_rules = namespace_rules;
 }

@@ -109,7 +109,7 @@ impl Bench {
             outbox_bytes_max: 2_000,
             outbox_age_max: Duration::from_secs(20),
             budget_bytes,
-            book: Arc::new(Namespaces::new(vec![namespace]).into()),
+            namespace_rules: Arc::new(Namespaces::new(vec![namespace]).into()),
         };
         Self {
             worker: Worker::new(WorkerId(0), config, NOW),
@@ -236,7 +236,13 @@ impl Bench {
 
     fn step_of(&mut self, key: ChannelKey, step: Step) {
         let origin = |_: &ChannelKey| (ShardId(0), Fence(1));
-        let input = Input::from_step(NOW, &self.worker.clients.config.book, key, step, origin);
+        let input = Input::from_step(
+            NOW,
+            &self.worker.clients.config.namespace_rules,
+            key,
+            step,
+            origin,
+        );
         self.worker.handle(NOW, input, &mut self.effects);
     }
 
@@ -284,10 +290,10 @@ pub(crate) fn app() -> App {
 
 /// The right of a client whose backend has agreed.
 pub(crate) fn allowed(channel: &str) -> Authorization<Subscribe> {
-    let (app, book) = (app(), Default::default());
+    let (app, namespace_rules) = (app(), Default::default());
     let caller = Caller {
         proof: Proof::Approval,
-        ..Caller::new(&app, &book, Principal::Client)
+        ..Caller::new(&app, &namespace_rules, Principal::Client)
     };
     caller.require(&channel.parse().unwrap()).unwrap()
 }

@@ -22,7 +22,7 @@ use proto::error::ErrorCode;
 use proto::format::Format;
 use proto::outcome::Operation;
 use proto::position::Position;
-use proto::rules::RuleBook;
+use proto::rules::NamespaceRules;
 use proto::time::UnixTime;
 use serde::Serialize;
 use serde_json::json;
@@ -90,7 +90,7 @@ impl<'a> Target<'a> {
 struct Api {
     shell: Arc<Shell>,
     app: Arc<App>,
-    book: Arc<RuleBook>,
+    namespace_rules: Arc<NamespaceRules>,
     /// A batch or a broadcast is one publish in the metrics, as in Pusher's API.
     count: Arc<PublishCount>,
 }
@@ -122,7 +122,7 @@ pub(super) async fn handle(
             let api = Api {
                 shell: Arc::clone(&shell),
                 app,
-                book: context.book(),
+                namespace_rules: context.namespace_rules(),
                 count: PublishCount::new(&context.metrics, Source::Http),
             };
             api.answer(target, &settings, head, &mut body).await
@@ -284,7 +284,7 @@ impl Api {
     }
 
     fn caller(&self) -> Caller<'_> {
-        Caller::new(&self.app, &self.book, Principal::ApiKey)
+        Caller::new(&self.app, &self.namespace_rules, Principal::ApiKey)
     }
 
     fn context(&self) -> &Context {
@@ -295,13 +295,13 @@ impl Api {
         if !answers::is_large(request.len()) {
             return api::call(method, request, self.caller());
         }
-        let (book, app) = (Arc::clone(&self.book), Arc::clone(&self.app));
+        let (namespace_rules, app) = (Arc::clone(&self.namespace_rules), Arc::clone(&self.app));
         let (method, request) = (method.to_owned(), request.to_owned());
         answers::compute(request.len(), move || {
             api::call(
                 &method,
                 &request,
-                Caller::new(&app, &book, Principal::ApiKey),
+                Caller::new(&app, &namespace_rules, Principal::ApiKey),
             )
         })
         .await
@@ -425,7 +425,7 @@ impl Api {
 
     /// Whether a history keeps the message. Only then is its position shown.
     fn is_kept(&self, message: &Message) -> bool {
-        let rules = self.book.rules(message.authorization.key());
+        let rules = self.namespace_rules.rules(message.authorization.key());
         rules.history.publications > 0 && !message.content.keeping().is_transient
     }
 

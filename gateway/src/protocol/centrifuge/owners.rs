@@ -247,7 +247,7 @@ pub(super) async fn presence_stats(
     authorization: &Authorization<CountMembers>,
 ) -> Result<PresenceStatsResult, Refusal> {
     let (key, members) = (authorization.key(), &context.members);
-    let presence = context.book().rules(key).presence;
+    let presence = context.namespace_rules().rules(key).presence;
     if presence.is_none() && app.centrifugo().is_none() {
         return Ok(PresenceStatsResult {
             num_clients: members.counts(key).await?.subscribers,

@@ -168,8 +168,8 @@ async fn try_publish(
     let event = event::parse(body.text(), app)
         .map_err(|invalid| Problem::new(invalid.code, invalid.message))?;
     // The page of `dunlin dev` stands for the backend.
-    let book = context.book();
-    let caller = Caller::new(app, &book, Principal::Backend);
+    let namespace_rules = context.namespace_rules();
+    let caller = Caller::new(app, &namespace_rules, Principal::Backend);
     let orders = events::orders(context, caller, &event).await?;
     let receipt = publish_unlimited(context, Party::Backend, orders, count).await;
     events::copies(&receipt, false).map(drop)

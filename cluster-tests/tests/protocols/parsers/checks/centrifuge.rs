@@ -254,11 +254,11 @@ pub(super) fn bodies(bytes: &[u8]) {
         .take_while(Result::is_ok)
         .for_each(drop);
     let (body, app) = (String::from_utf8_lossy(bytes), app());
-    let (book, batch) = (
+    let (namespace_rules, batch) = (
         Default::default(),
         api::Batch::parse(&body, &app).unwrap_or_default(),
     );
-    let caller = Caller::new(&app, &book, Principal::ApiKey);
+    let caller = Caller::new(&app, &namespace_rules, Principal::ApiKey);
     let calls = METHODS.split(' ').map(|method| (method.to_owned(), &*body));
     for (method, body) in calls.chain(batch.commands()) {
         let message = match api::call(&method, body, caller) {

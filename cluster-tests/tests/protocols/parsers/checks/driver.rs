@@ -51,7 +51,7 @@ impl Driver {
             outbox_bytes_max: 1 << 20,
             outbox_age_max: Duration::from_secs(20),
             budget_bytes: 1 << 20,
-            book: Default::default(),
+            namespace_rules: Default::default(),
         };
         let mut worker = Worker::new(WorkerId(0), config, now);
         let opening = worker::Opening {
@@ -136,8 +136,9 @@ impl Driver {
                 self.grant(wish);
             } else if let Some(slice) = self.worker.next_slice() {
                 let count = self.worker.deliver(&slice, &mut self.effects);
-                let times = (Duration::ZERO, super::NOW);
-                self.worker.finish(&slice, count, times, &mut self.effects);
+                let (busy, wall) = (Duration::ZERO, super::NOW);
+                self.worker
+                    .finish(&slice, count, busy, wall, &mut self.effects);
             } else {
                 return;
             }

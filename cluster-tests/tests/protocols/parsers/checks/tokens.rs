@@ -98,8 +98,8 @@ pub(super) fn tokens(bytes: &[u8]) {
 
 /// Whether a claim of the token opens a channel.
 fn may_read(grant: &Grant, channel: &ChannelName) -> bool {
-    let (app, book) = (super::app(), Default::default());
-    let anybody = Caller::new(&app, &book, Principal::Client);
+    let (app, namespace_rules) = (super::app(), Default::default());
+    let anybody = Caller::new(&app, &namespace_rules, Principal::Client);
     let may_read = |caller: Caller<'_>| caller.require::<ReadHistory>(channel).is_ok();
     !may_read(anybody)
         && may_read(Caller {

@@ -10,7 +10,7 @@ use proto::app::centrifuge::{Api, Options, Settings};
 use proto::app::issuer::{Key, Keys};
 use proto::app::{App, Apps, Secret};
 use proto::id::AppId;
-use proto::rules::RuleBook;
+use proto::rules::NamespaceRules;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -42,19 +42,19 @@ pub struct AppDigests {
 }
 
 impl Digests {
-    pub fn of(apps: &Apps, book: &RuleBook, version: &str, salt: u64) -> Self {
+    pub fn of(apps: &Apps, namespace_rules: &NamespaceRules, version: &str, salt: u64) -> Self {
         let of_app = |app: &App| AppDigests {
             key: digest(salt, &app.key),
             secrets: digest(salt, secrets(app)),
             access: digest(salt, access(app)),
         };
-        let namespaces = digest(salt, Vec::from_iter(book.own_keys()));
+        let namespaces = digest(salt, Vec::from_iter(namespace_rules.own_keys()));
         let is_missing = |id: &AppId| {
             !apps.is_partial
                 && apps.by_id(id.as_str()).is_none_or(|app| app.id != *id)
                 && *id != proto::mastodon::app()
         };
-        let entries = book
+        let entries = namespace_rules
             .entries()
             .filter(|entry| entry.app.as_ref().is_some_and(is_missing));
         let without_app = entries.map(ToString::to_string).collect();
@@ -277,7 +277,7 @@ mod tests {
 
     /// The causes if the last of three gateways has this version and these apps.
     fn beside_two(version: &str, apps: impl IntoIterator<Item = App>) -> Vec<(String, String)> {
-        let of = |version, apps| Digests::of(&apps, &RuleBook::default(), version, 7);
+        let of = |version, apps| Digests::of(&apps, &NamespaceRules::default(), version, 7);
         let usual = || of("1", Apps::new([shop()]));
         let all = [
             ("g1", usual()),

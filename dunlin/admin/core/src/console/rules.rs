@@ -3,7 +3,7 @@
 use proto::app::App;
 use proto::channel::{ChannelKey, ChannelKind};
 use proto::namespace::{ClientHistory, Key, Namespace, Namespaces, Presence, Slow, Standby};
-use proto::rules::{Origin, RuleBook};
+use proto::rules::{NamespaceRules, Origin};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -42,12 +42,12 @@ fn in_file(entry: &Namespace, whose: &str, is_alone: bool) -> String {
 /// What a gateway decides. `app` is `None` for Mastodon.
 pub fn at_gateway(
     app: Option<&App>,
-    book: &RuleBook,
+    namespace_rules: &NamespaceRules,
     key: &ChannelKey,
     is_alone: bool,
 ) -> Vec<Rule> {
-    let of = book.rules(key);
-    let source = |of: Key| match book.origin(key, of) {
+    let of = namespace_rules.rules(key);
+    let source = |of: Key| match namespace_rules.origin(key, of) {
         Origin::Default => DEFAULT.into(),
         Origin::Gateway(entry) => in_file(entry, "a gateway's", is_alone),
         Origin::Nodes(entry) => in_file(entry, "the nodes'", is_alone),

@@ -72,7 +72,7 @@ impl<S: io::Write> Clients<S> {
             limits: &self.config.limits,
             subscriptions: &HubEntry { hub, index },
             activity_timeout: self.config.activity_timeout,
-            book: &self.config.book,
+            namespace_rules: &self.config.namespace_rules,
             has_held_input: open
                 .account
                 .as_ref()

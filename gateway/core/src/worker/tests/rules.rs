@@ -9,7 +9,7 @@ fn only_a_change_of_presence_makes_members_connect_again() {
         let (mut bench, _, member) = with_member(Slow::Disconnect);
         let (_, bystander) = bench.connect();
         let changed = Bench::with_presence(Slow::Gap, presence);
-        let rules = Input::Rules(Arc::clone(&changed.worker.clients.config.book));
+        let rules = Input::Rules(Arc::clone(&changed.worker.clients.config.namespace_rules));
         bench.worker.handle(NOW, rules, &mut bench.effects);
         for second in 1..=40 {
             bench.tick(NOW + Duration::from_secs(second));

@@ -48,7 +48,7 @@ pub(super) fn of_backend<A: access::Action>(
     app: &App,
     channel: &ChannelName,
 ) -> Result<Authorization<A>, Problem> {
-    Caller::new(app, &context.book(), Principal::Backend)
+    Caller::new(app, &context.namespace_rules(), Principal::Backend)
         .require(channel)
         .map_err(|rule| Problem::of_rule(channel, rule))
 }

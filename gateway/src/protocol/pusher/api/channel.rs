@@ -53,8 +53,8 @@ async fn describe(context: &Context, id: &str, name: &str, head: &Parts) -> Resu
     let channel = channel_name(name)?;
     let bad = |message| Problem::new(ErrorCode::BadRequest, message);
     let info = Info::parse(&parameter(&head.uri, "info").unwrap_or_default()).map_err(bad)?;
-    let book = context.book();
-    let rules = book.rules(&app.channel(channel.clone()));
+    let namespace_rules = context.namespace_rules();
+    let rules = namespace_rules.rules(&app.channel(channel.clone()));
     info.check_app(&app)
         .and_then(|()| info.check(&channel, &rules))
         .map_err(bad)?;
@@ -74,8 +74,8 @@ pub(super) async fn attributes(
     channel: &ChannelName,
     info: Info,
 ) -> Result<Map<String, Value>, Problem> {
-    let book = context.book();
-    let rules = book.rules(&app.channel(channel.clone()));
+    let namespace_rules = context.namespace_rules();
+    let rules = namespace_rules.rules(&app.channel(channel.clone()));
     let info = info.of(app, &rules);
     if info.is_empty() {
         return Ok(Map::new());
@@ -137,7 +137,7 @@ async fn counts(
     let key = of_backend::<ReadMembers>(context, app, channel)?
         .key()
         .clone();
-    let presence = context.book().rules(&key).presence;
+    let presence = context.namespace_rules().rules(&key).presence;
     let counts = context.members.counts(&key).await?;
     let users = counts.user_count(presence);
     Ok(ChannelCounts { users, ..counts })
@@ -191,7 +191,7 @@ async fn list_users(
     let app = authenticate_get(context, id, head)?;
     let authorization = of_backend::<ReadMembers>(context, &app, &channel_name(name)?)?;
     let key = authorization.key();
-    let Some(presence) = context.book().rules(key).presence else {
+    let Some(presence) = context.namespace_rules().rules(key).presence else {
         let message = format!(
             "{} is not a presence channel, so it has no user list",
             key.channel

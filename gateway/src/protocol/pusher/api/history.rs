@@ -118,11 +118,11 @@ async fn authorize(
     let app: Arc<App> = context.apps().by_id(id).cloned().ok_or_else(unknown_app)?;
     let grant = context.verify_token(&app, token).await?;
     context.admit_request(&app, Party::Clients)?;
-    let book = context.book();
+    let namespace_rules = context.namespace_rules();
     let (caller, channel) = (
         Caller {
             grant: Some(&grant),
-            ..Caller::new(&app, &book, Principal::Client)
+            ..Caller::new(&app, &namespace_rules, Principal::Client)
         },
         channel_name(name)?,
     );

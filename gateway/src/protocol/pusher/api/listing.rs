@@ -14,7 +14,7 @@ use futures_util::stream::{self, Stream, StreamExt};
 use proto::channel::{ChannelKey, ChannelName};
 use proto::error::ErrorCode;
 use proto::id::AppId;
-use proto::rules::RuleBook;
+use proto::rules::NamespaceRules;
 use proto::shard::ShardId;
 use proto::time::UnixTime;
 use serde::Serialize;
@@ -101,13 +101,18 @@ async fn list(context: &Context, id: &str, head: &Parts) -> Result<Bytes, Proble
             found
         }
     };
-    let book = context.book();
+    let namespace_rules = context.namespace_rules();
     Ok(room
-        .encode(move || encode(&request, &book, found, as_of))
+        .encode(move || encode(&request, &namespace_rules, found, as_of))
         .await)
 }
 
-fn encode(request: &ListRequest, book: &RuleBook, found: Listing, as_of: u64) -> Vec<u8> {
+fn encode(
+    request: &ListRequest,
+    namespace_rules: &NamespaceRules,
+    found: Listing,
+    as_of: u64,
+) -> Vec<u8> {
     #[derive(Serialize)]
     struct Attributes {
         #[serde(skip_serializing_if = "Option::is_none")]
@@ -133,11 +138,12 @@ fn encode(request: &ListRequest, book: &RuleBook, found: Listing, as_of: u64) ->
                        ..
                    }| {
         let presence = || {
-            book.rules(&ChannelKey {
-                app: request.app.clone(),
-                channel: name.clone(),
-            })
-            .presence
+            namespace_rules
+                .rules(&ChannelKey {
+                    app: request.app.clone(),
+                    channel: name.clone(),
+                })
+                .presence
         };
         let attributes = Attributes {
             subscription_count: request.info.subscription_count.then_some(subscribers),

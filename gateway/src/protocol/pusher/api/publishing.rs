@@ -16,7 +16,7 @@ use proto::channel::Alphabet;
 use proto::error::ErrorCode;
 use proto::outcome::Operation;
 use proto::position::Position;
-use proto::rules::RuleBook;
+use proto::rules::NamespaceRules;
 use serde_json::{Map, Value, json};
 
 use super::access::{check_body, signed, unknown_app};
@@ -185,12 +185,12 @@ impl Credential {
         }
     }
 
-    fn caller<'a>(&'a self, book: &'a RuleBook, app: &'a App) -> Caller<'a> {
+    fn caller<'a>(&'a self, namespace_rules: &'a NamespaceRules, app: &'a App) -> Caller<'a> {
         match self {
-            Self::Signature(_) => Caller::new(app, book, Principal::Backend),
+            Self::Signature(_) => Caller::new(app, namespace_rules, Principal::Backend),
             Self::Token(grant) => Caller {
                 grant: Some(grant),
-                ..Caller::new(app, book, Principal::Client)
+                ..Caller::new(app, namespace_rules, Principal::Client)
             },
         }
     }
@@ -242,8 +242,11 @@ async fn publish_events(
     head: &Head<'_>,
     body: &[u8],
 ) -> Result<Response, Problem> {
-    let book = context.book();
-    let (party, caller) = (head.credential.party(), head.credential.caller(&book, app));
+    let namespace_rules = context.namespace_rules();
+    let (party, caller) = (
+        head.credential.party(),
+        head.credential.caller(&namespace_rules, app),
+    );
     let items = match head.kind {
         Kind::Event => event::parse_in(head.credential.alphabet(), body, app)
             .map(|event| vec![Item { event, key: None }]),

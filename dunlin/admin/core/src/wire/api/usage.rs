@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use proto::app::{App, Apps};
 use proto::id::AppId;
 use proto::outcome::{Operation, Verdict};
-use proto::rules::RuleBook;
+use proto::rules::NamespaceRules;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -80,12 +80,16 @@ pub struct AppAccess {
 }
 
 impl AppAccess {
-    pub fn of(app: &App, (all, book): (&Apps, &RuleBook), (port, tls): (u16, bool)) -> Self {
+    pub fn of(
+        app: &App,
+        (all, namespace_rules): (&Apps, &NamespaceRules),
+        (port, tls): (u16, bool),
+    ) -> Self {
         let centrifuge = app.centrifuge.as_ref();
         let protocols = ["pusher", "sse"].into_iter();
         let protocols = protocols.chain(centrifuge.map(|_| "centrifuge"));
         let mut seen = BTreeSet::new();
-        let its = book
+        let its = namespace_rules
             .entries()
             .filter(|one| one.app.iter().all(|only| *only == app.id) && seen.insert(&one.pattern));
         let of_centrifuge = app

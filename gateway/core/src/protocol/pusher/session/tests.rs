@@ -34,7 +34,7 @@ fn signature(channel: &str) -> String {
 }
 
 fn subscribed(channel: &str) -> Response {
-    let (app, book) = (app(), Default::default());
+    let (app, namespace_rules) = (app(), Default::default());
     let proof = if channel.starts_with("private-") {
         Proof::Approval
     } else {
@@ -42,7 +42,7 @@ fn subscribed(channel: &str) -> Response {
     };
     let caller = Caller {
         proof,
-        ..Caller::new(&app, &book, Principal::Client)
+        ..Caller::new(&app, &namespace_rules, Principal::Client)
     };
     let subscription = Subscription::new(caller.require(&channel.parse().unwrap()).unwrap(), PLAIN);
     Response {

@@ -24,7 +24,7 @@ fn strict(entry: &mut Namespace) {
 }
 
 /// The tables of nodes pass the wire in this format.
-fn book(own: Namespaces, format: Format, of_nodes: &[Namespaces]) -> RuleBook {
+fn namespace_rules(own: Namespaces, format: Format, of_nodes: &[Namespaces]) -> NamespaceRules {
     let sent = |table: &Namespaces| {
         let mut table = table.clone();
         table.set_format(format);
@@ -33,7 +33,7 @@ fn book(own: Namespaces, format: Format, of_nodes: &[Namespaces]) -> RuleBook {
         assert_eq!(received.digest_as_sent(), table.digests().of(format));
         Arc::new(received)
     };
-    RuleBook::new(Arc::new(own), of_nodes.iter().map(sent).collect())
+    NamespaceRules::new(Arc::new(own), of_nodes.iter().map(sent).collect())
 }
 
 fn table(change: impl FnOnce(&mut Namespace)) -> Namespaces {
@@ -47,8 +47,8 @@ fn room() -> ChannelKey {
     }
 }
 
-fn in_force(book: &RuleBook) -> (u32, Slow, Option<Presence>, ClientHistory) {
-    let rules = book.rules(&room());
+fn in_force(namespace_rules: &NamespaceRules) -> (u32, Slow, Option<Presence>, ClientHistory) {
+    let rules = namespace_rules.rules(&room());
     (
         rules.history.publications,
         rules.slow,
@@ -70,44 +70,57 @@ const USUAL: (u32, Slow, Option<Presence>, ClientHistory) = (
 fn one_node_restricts_in_any_order_but_only_in_format_3() {
     let (none, one) = (Namespaces::default, || table(strict));
     for tables in [vec![one()], vec![none(), one()], vec![one(), none()]] {
-        let whole = book(none(), Format::Three, &tables);
+        let whole = namespace_rules(none(), Format::Three, &tables);
         assert_eq!(in_force(&whole), STRICT);
         assert!(matches!(
             whole.origin(&room(), Key::ClientHistory),
             Origin::Nodes(_)
         ));
-        assert_eq!(in_force(&book(none(), Format::Two, &tables)), USUAL);
+        assert_eq!(
+            in_force(&namespace_rules(none(), Format::Two, &tables)),
+            USUAL
+        );
     }
 }
 
 #[test]
 fn the_file_of_a_gateway_still_restricts_its_clients() {
-    let book = book(table(strict), Format::Three, &[Namespaces::default()]);
-    assert_eq!(in_force(&book), (256, STRICT.1, STRICT.2, STRICT.3));
+    let namespace_rules = namespace_rules(table(strict), Format::Three, &[Namespaces::default()]);
+    assert_eq!(
+        in_force(&namespace_rules),
+        (256, STRICT.1, STRICT.2, STRICT.3)
+    );
     assert!(matches!(
-        book.origin(&room(), Key::Slow),
+        namespace_rules.origin(&room(), Key::Slow),
         Origin::Gateway(_)
     ));
-    assert_eq!(book.own_keys().count(), 3);
-    let named = Vec::from_iter(book.conflicts().map(|(key, _)| key));
+    assert_eq!(namespace_rules.own_keys().count(), 3);
+    let named = Vec::from_iter(namespace_rules.conflicts().map(|(key, _)| key));
     assert_eq!(named, [r#"history_publications = 7 for match = "room*""#]);
 }
 
 #[test]
 fn a_gateway_without_a_history_offers_none() {
     let own = table(|entry| entry.history.publications = 0);
-    assert_eq!(in_force(&book(own, Format::Three, &[table(strict)])).0, 0);
+    assert_eq!(
+        in_force(&namespace_rules(own, Format::Three, &[table(strict)])).0,
+        0
+    );
 }
 
 #[test]
 fn a_written_default_wins_and_is_named_but_cannot_open_the_history() {
     let written = [Key::Slow, Key::Presence, Key::ClientHistory].map(|key| (0, key));
     let own = table(|_| {}).with_written(written.into());
-    let contradicted = book(own, Format::Three, &[table(strict)]);
+    let contradicted = namespace_rules(own, Format::Three, &[table(strict)]);
     assert_eq!(in_force(&contradicted), (7, USUAL.1, USUAL.2, STRICT.3));
     assert_eq!(contradicted.conflicts().count(), 3);
     assert_eq!(
-        in_force(&book(table(|_| {}), Format::Three, &[table(strict)])),
+        in_force(&namespace_rules(
+            table(|_| {}),
+            Format::Three,
+            &[table(strict)]
+        )),
         STRICT
     );
 }
@@ -115,8 +128,11 @@ fn a_written_default_wins_and_is_named_but_cannot_open_the_history() {
 #[test]
 fn a_key_is_no_conflict_if_any_node_has_its_effect() {
     let durable = || table(|entry| entry.is_durable = true);
-    let conflicts =
-        |format, tables: &[Namespaces]| book(durable(), format, tables).conflicts().count();
+    let conflicts = |format, tables: &[Namespaces]| {
+        namespace_rules(durable(), format, tables)
+            .conflicts()
+            .count()
+    };
     let wider = Namespaces::new(vec![entry("r*", |entry| entry.is_durable = true)]);
     let narrower = Namespaces::new(vec![entry("room.*", |entry| entry.is_durable = true)]);
     assert_eq!(

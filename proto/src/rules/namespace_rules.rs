@@ -19,7 +19,7 @@ use crate::namespace::{ClientHistory, HistoryLimits, Key, Namespace, Namespaces,
 
 /// An immutable snapshot. A new one replaces it as a whole.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct RuleBook {
+pub struct NamespaceRules {
     own: Arc<Namespaces>,
     /// Each distinct table of the nodes.
     of_nodes: Vec<Arc<Namespaces>>,
@@ -37,13 +37,13 @@ pub enum Origin<'a> {
 }
 
 /// The rules of a gateway that has heard no node.
-impl From<Namespaces> for RuleBook {
+impl From<Namespaces> for NamespaceRules {
     fn from(own: Namespaces) -> Self {
         Self::new(Arc::new(own), Vec::new())
     }
 }
 
-impl RuleBook {
+impl NamespaceRules {
     /// Combines the table of a gateway with the distinct ones of the nodes.
     pub fn new(own: Arc<Namespaces>, of_nodes: Vec<Arc<Namespaces>>) -> Self {
         Self { own, of_nodes }
