@@ -15,7 +15,7 @@ use proto::outcome::Outcome;
 use proto_bus::conditions::{self, of_gateways::PATH_NOT_SERVED};
 use serde_json::{Map, Value};
 
-use crate::core::access::Rule;
+use crate::core::access::DenyReason;
 use crate::core::admission::{LimitOwner, Refusal};
 use crate::core::limits::Limiter;
 use crate::core::token;
@@ -75,7 +75,7 @@ impl Problem {
     }
 
     /// The error for a caller that may not do something in a channel.
-    pub(crate) fn of_rule(channel: &ChannelName, rule: Rule) -> Self {
+    pub(crate) fn of_rule(channel: &ChannelName, rule: DenyReason) -> Self {
         Self::new(rule.code(), format!("{channel}: {rule}"))
     }
 

@@ -1,8 +1,8 @@
 //! The table of access, from the settings of its apps through the decision in the core.
 
 use gateway::core::access::{
-    self, Action, Authorization, Basis, Caller, Denial, Manage, Principal, Proof, Publish,
-    ReadHistory, ReadMembers, Rule, SendEvent, Subscribe,
+    self, Action, Authorization, Basis, Caller, Denial, DenyReason, Manage, Principal, Proof,
+    Publish, ReadHistory, ReadMembers, SendEvent, Subscribe,
 };
 use gateway::core::revocations;
 use gateway::core::token::{self, Grant, Purpose};
@@ -32,7 +32,7 @@ fn entries(kind: &str) -> impl Iterator<Item = (&'static str, &'static str)> {
     })
 }
 
-fn cell_of(rule: Rule) -> &'static str {
+fn cell_of(rule: DenyReason) -> &'static str {
     let name = format!("{rule:?}");
     let is_named = |(_, known): &(_, &str)| name.split('(').next() == Some(known);
     entries("refuses").find(is_named).expect(&name).0

@@ -11,9 +11,9 @@
 //! `cluster-tests/clients/access` has its decisions.
 
 mod actions;
+mod deny_reason;
 mod limits;
 mod policy;
-mod rule;
 
 use std::sync::Arc;
 
@@ -35,12 +35,12 @@ pub use actions::{
     Action, Basis, Choices, CountMembers, Manage, Publish, ReadHistory, ReadMembers, SendEvent,
     Subscribe,
 };
+pub use deny_reason::DenyReason;
 pub use limits::{
     Bound, check_info, check_lowered, check_payload, check_subscriptions, history_max,
 };
 pub(crate) use policy::admits_streams;
 pub use policy::{check_stream, has_members, is_listed, needs_no_credential, options, plain_kind};
-pub use rule::Rule;
 
 /// A client or a backend, with all that it has proved.
 #[derive(Debug, Clone, Copy)]
@@ -90,7 +90,7 @@ pub enum Denial {
     /// The backend decides. Its consent is a [`Proof::Approval`].
     AskProxy(Arc<Proxy>),
     /// The request is refused.
-    Refused(Rule),
+    Refused(DenyReason),
 }
 
 /// The right to do `A` in one channel.
@@ -139,16 +139,19 @@ impl<'a> Caller<'a> {
     ///
     /// # Errors
     /// The caller may not, or not without a proxy.
-    pub fn require<A: Action>(&self, channel: &ChannelName) -> Result<Authorization<A>, Rule> {
+    pub fn require<A: Action>(
+        &self,
+        channel: &ChannelName,
+    ) -> Result<Authorization<A>, DenyReason> {
         self.decide(channel).map_err(|denial| match denial {
-            Denial::AskProxy(_) => Rule::NeedsProxy,
+            Denial::AskProxy(_) => DenyReason::NeedsProxy,
             Denial::Refused(rule) => rule,
         })
     }
 }
 
-impl From<Rule> for Denial {
-    fn from(rule: Rule) -> Self {
+impl From<DenyReason> for Denial {
+    fn from(rule: DenyReason) -> Self {
         Self::Refused(rule)
     }
 }
@@ -195,7 +198,7 @@ impl Authorization<Publish> {
     ///
     /// # Errors
     /// Its data is too large.
-    pub fn order(self, content: Content, accepted_at: UnixTime) -> Result<Order, Rule> {
+    pub fn order(self, content: Content, accepted_at: UnixTime) -> Result<Order, DenyReason> {
         check_payload(self.action.bytes_max, content.data.as_bytes().len())?;
         let action = uplink::Action::Publish(content);
         Ok(Order::unchecked(self.key, action, accepted_at))

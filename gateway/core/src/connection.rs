@@ -8,7 +8,7 @@ use proto::channel::{ChannelKey, ChannelName};
 use proto::id::ConnectionId;
 use proto::time::Timestamp;
 
-use crate::access::Rule;
+use crate::access::DenyReason;
 use crate::limits::{Bucket, Throttle};
 
 /// Consecutive commands over the rate after which a client is disconnected.
@@ -114,19 +114,19 @@ impl Connection {
     ///
     /// # Errors
     /// It exceeds the rate.
-    pub fn admit_subscribe(&mut self, now: Timestamp) -> Result<(), Rule> {
-        self.subscribes.take(now).map_err(Rule::SubscribeRate)
+    pub fn admit_subscribe(&mut self, now: Timestamp) -> Result<(), DenyReason> {
+        self.subscribes.take(now).map_err(DenyReason::SubscribeRate)
     }
 
     /// Counts a publish against the rate of the app.
     ///
     /// # Errors
     /// It exceeds the rate.
-    pub fn admit_publish(&mut self, now: Timestamp) -> Result<(), Rule> {
+    pub fn admit_publish(&mut self, now: Timestamp) -> Result<(), DenyReason> {
         self.publishes
             .as_mut()
             .map_or(Ok(()), |publishes| publishes.take(now))
-            .map_err(Rule::EventRate)
+            .map_err(DenyReason::EventRate)
     }
 
     /// Counts a command against the message rate.
@@ -228,11 +228,14 @@ mod tests {
         let app = Arc::new(app);
         connection.set_app(Arc::clone(&app), START);
         let mut publish = || connection.admit_publish(START);
-        assert_eq!((publish(), publish()), (Ok(()), Err(Rule::EventRate(1))));
+        assert_eq!(
+            (publish(), publish()),
+            (Ok(()), Err(DenyReason::EventRate(1)))
+        );
         connection.set_app(app, START);
         assert_eq!(
             connection.admit_publish(START),
-            Err(Rule::EventRate(1)),
+            Err(DenyReason::EventRate(1)),
             "the same bucket"
         );
     }

@@ -6,7 +6,7 @@ use proto::rules::ChannelRules;
 
 use super::limits::check_length;
 use super::policy::{Namespace, Openness, has_members, plain_kind, require};
-use super::{Caller, Denial, Principal, Proof, Rule};
+use super::{Caller, Denial, DenyReason, Principal, Proof};
 use crate::token::Grant;
 
 const HISTORY: [&str; 2] = [
@@ -41,7 +41,7 @@ pub struct Subscribe {
     /// What has allowed it.
     pub basis: Basis,
     /// Whether the client may resume and rewind.
-    pub past: Result<(), Rule>,
+    pub past: Result<(), DenyReason>,
     /// What a Centrifuge client may ask for.
     pub choices: Choices,
 }
@@ -112,7 +112,7 @@ impl Publish {
 impl Subscribe {
     pub(super) const BY_SERVER: Self = Self {
         basis: Basis::Backend,
-        past: Err(Rule::UserChannelPast),
+        past: Err(DenyReason::UserChannelPast),
         choices: Choices {
             may_recover: false,
             may_position: false,
@@ -122,32 +122,35 @@ impl Subscribe {
     };
 
     /// Only the user's own connections receive its channel. A token of Centrifuge cannot sign in.
-    fn of_user(caller: &Caller<'_>, user: &str) -> Result<Self, Rule> {
+    fn of_user(caller: &Caller<'_>, user: &str) -> Result<Self, DenyReason> {
         if caller.principal == Principal::Client && caller.proof == Proof::Approval {
             return Ok(Self::BY_SERVER);
         }
         let own = caller.grant.and_then(|grant| grant.user.as_ref());
-        require(own.is_some_and(|own| *own.id == *user), Rule::UserChannel)?;
+        require(
+            own.is_some_and(|own| *own.id == *user),
+            DenyReason::UserChannel,
+        )?;
         Ok(Self {
             basis: Basis::Token,
             ..Self::BY_SERVER
         })
     }
 
-    fn of_client(caller: &Caller<'_>, key: &ChannelKey) -> Result<Self, Rule> {
+    fn of_client(caller: &Caller<'_>, key: &ChannelKey) -> Result<Self, DenyReason> {
         let openness = Openness::of(caller.app, &key.channel);
         let basis = match (caller.proof, caller.grant) {
             (Proof::Approval | Proof::Order, _) => Basis::Backend,
             _ if openness == Openness::WithPast => Basis::Settings,
             _ if caller.names(Grant::may_subscribe, &key.channel) => Basis::Token,
             _ if openness == Openness::Live => Basis::Settings,
-            (_, Some(_)) => return Err(Rule::MayNotSubscribe),
-            (_, None) => return Err(Rule::NeedsCredential),
+            (_, Some(_)) => return Err(DenyReason::MayNotSubscribe),
+            (_, None) => return Err(DenyReason::NeedsCredential),
         };
         let has_past = basis != Basis::Settings || openness == Openness::WithPast;
         let past = caller
             .check_history_open(key)
-            .and(require(has_past, Rule::PastNeedsToken));
+            .and(require(has_past, DenyReason::PastNeedsToken));
         Ok(Self {
             basis,
             past,
@@ -156,10 +159,13 @@ impl Subscribe {
     }
 
     /// A Centrifuge client of an app without `[apps.centrifuge]` has the rights of any other client.
-    fn of_plain(caller: &Caller<'_>, key: &ChannelKey, user: &str) -> Result<Self, Rule> {
+    fn of_plain(caller: &Caller<'_>, key: &ChannelKey, user: &str) -> Result<Self, DenyReason> {
         let rights = Self::of_client(caller, key)?;
         let has_members = key.channel.kind() == ChannelKind::Presence;
-        require(!has_members || !user.is_empty(), Rule::MemberNeedsUser)?;
+        require(
+            !has_members || !user.is_empty(),
+            DenyReason::MemberNeedsUser,
+        )?;
         let choices = Choices {
             may_recover: true,
             may_position: true,
@@ -183,7 +189,7 @@ impl Subscribe {
         let (options, is_anonymous) = (namespace.options, user.is_empty());
         require(
             !is_anonymous || key.channel.kind() != ChannelKind::Presence,
-            Rule::MemberNeedsUser,
+            DenyReason::MemberNeedsUser,
         )?;
         let may_read = options.history.allows(is_anonymous, true);
         let choices = Choices {
@@ -228,7 +234,7 @@ impl Action for ReadHistory {
             Principal::Client => {
                 require(
                     is_named || Openness::of(app, channel) == Openness::WithPast,
-                    Rule::MayNotRead,
+                    DenyReason::MayNotRead,
                 )?;
                 caller.check_history_open(key)?;
             }
@@ -241,7 +247,7 @@ impl Action for ReadHistory {
                     let is_open = Openness::of(app, channel) == Openness::WithPast;
                     require(
                         is_named || is_open || caller.subscription.is_some(),
-                        Rule::MayNotRead,
+                        DenyReason::MayNotRead,
                     )?;
                 } else if !is_named {
                     namespace.check_right(
@@ -285,19 +291,19 @@ impl ReadMembers {
     ) -> Result<(), Denial> {
         let namespace = match caller.principal {
             Principal::Backend => return Ok(()),
-            Principal::Client => return Err(Rule::NeedsCredential.into()),
+            Principal::Client => return Err(DenyReason::NeedsCredential.into()),
             Principal::ApiKey => Namespace::of(caller.app, &key.channel)?,
             Principal::Connected(_) => Namespace::of_client(caller.app, &key.channel)?,
         };
         let options = namespace.options;
         require(
             is_available(&caller.namespace_rules.rules(key), options.presence),
-            Rule::NoMembers,
+            DenyReason::NoMembers,
         )?;
         let is_subscribed = caller.subscription.is_some();
         match caller.principal {
             Principal::Connected(_) if caller.is_plain() => {
-                require(is_subscribed, Rule::NotSubscribed)?
+                require(is_subscribed, DenyReason::NotSubscribed)?
             }
             Principal::Connected(user) => {
                 namespace.check_right(options.read_presence, PRESENCE, user, is_subscribed)?;
@@ -333,7 +339,7 @@ impl Action for Publish {
             Principal::Client => {
                 require(
                     caller.names(Grant::may_publish, channel),
-                    Rule::MayNotPublish,
+                    DenyReason::MayNotPublish,
                 )?;
                 caller.check_token_proxy(channel)?;
             }
@@ -365,7 +371,7 @@ impl Action for Manage {
 
     fn allow(caller: &Caller<'_>, key: &ChannelKey) -> Result<Self, Denial> {
         match caller.principal {
-            Principal::Client | Principal::Connected(_) => Err(Rule::NeedsCredential)?,
+            Principal::Client | Principal::Connected(_) => Err(DenyReason::NeedsCredential)?,
             Principal::ApiKey if key.channel.kind() != ChannelKind::User => {
                 Namespace::of(caller.app, &key.channel).and(caller.check_history_kept(key))?;
             }
@@ -390,37 +396,37 @@ impl Caller<'_> {
         self.grant.is_some_and(|grant| claim(grant, channel))
     }
 
-    fn check_history_kept(&self, key: &ChannelKey) -> Result<(), Rule> {
+    fn check_history_kept(&self, key: &ChannelKey) -> Result<(), DenyReason> {
         require(
             self.namespace_rules.rules(key).history.publications > 0,
-            Rule::NoHistory,
+            DenyReason::NoHistory,
         )
     }
 
-    fn check_history_open(&self, key: &ChannelKey) -> Result<(), Rule> {
+    fn check_history_open(&self, key: &ChannelKey) -> Result<(), DenyReason> {
         require(
             self.namespace_rules.rules(key).client_history == ClientHistory::All,
-            Rule::HistoryClosed,
+            DenyReason::HistoryClosed,
         )
     }
 
     /// The rule for the messages of clients in private and presence channels, in every protocol.
-    fn check_client_events(&self, channel: &ChannelName, is_named: bool) -> Result<(), Rule> {
+    fn check_client_events(&self, channel: &ChannelName, is_named: bool) -> Result<(), DenyReason> {
         let kind = match self.is_plain() {
             true => plain_kind(channel),
             false => channel.kind(),
         };
-        require(self.app.client_events, Rule::ClientEventsOff)?;
+        require(self.app.client_events, DenyReason::ClientEventsOff)?;
         require(
             matches!(kind, ChannelKind::Private | ChannelKind::Presence),
-            Rule::NoEventsIn(kind),
+            DenyReason::NoEventsIn(kind),
         )?;
-        let basis = self.subscription.ok_or(Rule::NotSubscribed)?;
+        let basis = self.subscription.ok_or(DenyReason::NotSubscribed)?;
         // A signature includes events. An order of the server API only says what the user receives.
         let is_order = self.is_plain() && self.principal != Principal::Client;
         let lack = match self.grant.is_some_and(|grant| grant.has_invalid_events) {
-            true => Rule::InvalidEventsClaim,
-            false => Rule::MayNotSendEvents,
+            true => DenyReason::InvalidEventsClaim,
+            false => DenyReason::MayNotSendEvents,
         };
         require(basis == Basis::Backend && !is_order || is_named, lack)
     }

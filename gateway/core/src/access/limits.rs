@@ -6,7 +6,7 @@ use proto::app::{App, Bounds};
 use proto::channel::{ChannelKind, ChannelName};
 
 use super::policy::require;
-use super::{Principal, Rule};
+use super::{DenyReason, Principal};
 use crate::connection::Limits;
 
 /// Most subscriptions of a Centrifuge client in an app from Centrifugo, unless a setting says otherwise.
@@ -48,15 +48,15 @@ pub fn check_subscriptions(
     principal: Principal<'_>,
     limits: &Limits,
     count: usize,
-) -> Result<(), Rule> {
+) -> Result<(), DenyReason> {
     let mut most = limits.subscriptions_max;
-    let mut rule: fn(u32) -> Rule = Rule::TooManySubscriptions;
+    let mut rule: fn(u32) -> DenyReason = DenyReason::TooManySubscriptions;
     if let (Principal::Connected(_), Some(settings)) = (principal, app.centrifugo())
         && !app.is_ordinary()
     {
         let stated = settings.channels_max.map(|it| it as u32);
         most = stated.unwrap_or(most.min(CHANNELS_MAX_DEFAULT));
-        rule = Rule::TooManyChannels;
+        rule = DenyReason::TooManyChannels;
     }
     require(count <= most as usize, rule(most))
 }
@@ -75,8 +75,8 @@ pub fn history_max(app: &App, settings: &Settings, limit: i32) -> usize {
 ///
 /// # Errors
 /// It is too large.
-pub fn check_payload(most: usize, bytes: usize) -> Result<(), Rule> {
-    let rule = Rule::PayloadTooLarge {
+pub fn check_payload(most: usize, bytes: usize) -> Result<(), DenyReason> {
+    let rule = DenyReason::PayloadTooLarge {
         bytes: bytes as u32,
         most: most as u32,
     };
@@ -88,7 +88,11 @@ pub fn check_payload(most: usize, bytes: usize) -> Result<(), Rule> {
 ///
 /// # Errors
 /// The amount exceeds it.
-pub fn check_lowered(app: &App, bound: Bound, amount: impl FnOnce() -> usize) -> Result<(), Rule> {
+pub fn check_lowered(
+    app: &App,
+    bound: Bound,
+    amount: impl FnOnce() -> usize,
+) -> Result<(), DenyReason> {
     let [most, default] = [app.bounds, Bounds::default()].map(|bounds| match bound {
         Bound::ChannelBytes => bounds.channel_bytes_max,
         Bound::EventBytes => bounds.event_bytes_max,
@@ -97,7 +101,7 @@ pub fn check_lowered(app: &App, bound: Bound, amount: impl FnOnce() -> usize) ->
     });
     require(
         most >= default || amount() <= most,
-        Rule::Exceeds(bound, most as u16),
+        DenyReason::Exceeds(bound, most as u16),
     )
 }
 
@@ -105,13 +109,13 @@ pub fn check_lowered(app: &App, bound: Bound, amount: impl FnOnce() -> usize) ->
 ///
 /// # Errors
 /// It is too large.
-pub fn check_info(app: &App, bytes: usize) -> Result<(), Rule> {
+pub fn check_info(app: &App, bytes: usize) -> Result<(), DenyReason> {
     let most = app.bounds.user_info_bytes_max;
-    require(bytes <= most, Rule::InfoTooLarge(most as u32))
+    require(bytes <= most, DenyReason::InfoTooLarge(most as u32))
 }
 
 /// The server chooses the names of the channels of users.
-pub(super) fn check_length(app: &App, channel: &ChannelName) -> Result<(), Rule> {
+pub(super) fn check_length(app: &App, channel: &ChannelName) -> Result<(), DenyReason> {
     match channel.kind() {
         ChannelKind::User => Ok(()),
         _ => check_lowered(app, Bound::ChannelBytes, || channel.as_str().len()),

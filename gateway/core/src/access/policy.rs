@@ -9,14 +9,17 @@ use proto::channel::{ChannelKind, ChannelName};
 use proto::namespace::Presence;
 use proto::rules::ChannelRules;
 
-use super::{Denial, Rule};
+use super::{Denial, DenyReason};
 use crate::token::Grant;
 
 /// The options of a channel. That of a user has none.
 ///
 /// # Errors
 /// Its namespace is unknown.
-pub fn options<'a>(settings: &'a Settings, channel: &ChannelName) -> Result<&'a Options, Rule> {
+pub fn options<'a>(
+    settings: &'a Settings,
+    channel: &ChannelName,
+) -> Result<&'a Options, DenyReason> {
     static NONE: LazyLock<Options> = LazyLock::new(Options::default);
     static OF_MEMBERS: LazyLock<Options> = LazyLock::new(|| Options {
         presence: true,
@@ -27,7 +30,10 @@ pub fn options<'a>(settings: &'a Settings, channel: &ChannelName) -> Result<&'a 
     match channel.kind() {
         ChannelKind::User => Ok(&NONE),
         ChannelKind::Presence if settings.is_plain() => Ok(&OF_MEMBERS),
-        _ => Ok(settings.options(channel).ok_or(Rule::UnknownNamespace)?.0),
+        _ => Ok(settings
+            .options(channel)
+            .ok_or(DenyReason::UnknownNamespace)?
+            .0),
     }
 }
 
@@ -52,14 +58,14 @@ pub fn check_stream(
     app: &App,
     rules: &ChannelRules<'_>,
     grant: Option<&Grant>,
-) -> Result<(), Rule> {
+) -> Result<(), DenyReason> {
     if rules.presence.is_none() {
         return Ok(());
     }
-    require(admits_streams(app, rules), Rule::StreamsNotCounted)?;
+    require(admits_streams(app, rules), DenyReason::StreamsNotCounted)?;
     require(
         grant.is_some_and(|it| it.user.is_some()),
-        Rule::StreamNeedsUser,
+        DenyReason::StreamNeedsUser,
     )
 }
 
@@ -82,7 +88,7 @@ pub fn plain_kind(channel: &ChannelName) -> ChannelKind {
     }
 }
 
-pub(super) fn require(holds: bool, otherwise: Rule) -> Result<(), Rule> {
+pub(super) fn require(holds: bool, otherwise: DenyReason) -> Result<(), DenyReason> {
     holds.then_some(()).ok_or(otherwise)
 }
 
@@ -98,10 +104,15 @@ pub(super) struct Namespace<'a> {
 
 impl<'a> Namespace<'a> {
     /// For a name that the backend has chosen.
-    pub(super) fn of(app: &'a App, channel: &'a ChannelName) -> Result<Self, Rule> {
-        require(channel.kind() != ChannelKind::User, Rule::UserChannel)?;
-        let settings = app.centrifuge.as_deref().ok_or(Rule::UnknownNamespace)?;
-        let (options, rest) = settings.options(channel).ok_or(Rule::UnknownNamespace)?;
+    pub(super) fn of(app: &'a App, channel: &'a ChannelName) -> Result<Self, DenyReason> {
+        require(channel.kind() != ChannelKind::User, DenyReason::UserChannel)?;
+        let settings = app
+            .centrifuge
+            .as_deref()
+            .ok_or(DenyReason::UnknownNamespace)?;
+        let (options, rest) = settings
+            .options(channel)
+            .ok_or(DenyReason::UnknownNamespace)?;
         Ok(Self {
             settings,
             options,
@@ -111,11 +122,11 @@ impl<'a> Namespace<'a> {
     }
 
     /// For a name that a client has chosen.
-    pub(super) fn of_client(app: &'a App, channel: &'a ChannelName) -> Result<Self, Rule> {
+    pub(super) fn of_client(app: &'a App, channel: &'a ChannelName) -> Result<Self, DenyReason> {
         let namespace = Self::of(app, channel)?;
         require(
             namespace.options.allows_name(namespace.rest),
-            Rule::NameNotAllowed,
+            DenyReason::NameNotAllowed,
         )?;
         Ok(namespace)
     }
@@ -128,22 +139,22 @@ impl<'a> Namespace<'a> {
             channel,
             ..
         } = self;
-        require(!needs_token(channel), Rule::NeedsCredential)?;
+        require(!needs_token(channel), DenyReason::NeedsCredential)?;
         let admitted = match (
             settings.is_for_others(options, channel, user),
             &options.subscribe_proxy,
         ) {
             (Some(is_for_others), _) if options.allow_user_limited_channels => {
-                require(!is_for_others, Rule::ForOtherUsers)
+                require(!is_for_others, DenyReason::ForOtherUsers)
             }
             (_, Some(proxy)) => return Err(Denial::AskProxy(proxy.clone())),
-            (Some(true), None) => Err(Rule::ForOtherUsers),
+            (Some(true), None) => Err(DenyReason::ForOtherUsers),
             _ if !options.allow_subscribe_for_client => {
-                Err(Rule::NeedsOption("allow_subscribe_for_client"))
+                Err(DenyReason::NeedsOption("allow_subscribe_for_client"))
             }
             _ => require(
                 options.allow_subscribe_for_anonymous || !user.is_empty(),
-                Rule::NeedsOption("allow_subscribe_for_anonymous"),
+                DenyReason::NeedsOption("allow_subscribe_for_anonymous"),
             ),
         };
         Ok(admitted?)
@@ -157,7 +168,7 @@ impl<'a> Namespace<'a> {
         [of_subscriber, of_anonymous]: [&'static str; 2],
         user: &str,
         is_subscribed: bool,
-    ) -> Result<(), Rule> {
+    ) -> Result<(), DenyReason> {
         let is_protected = needs_token(self.channel)
             || self
                 .settings
@@ -165,15 +176,15 @@ impl<'a> Namespace<'a> {
                 == Some(true);
         require(
             right.for_client || right.for_subscriber,
-            Rule::NeedsOption(of_subscriber),
+            DenyReason::NeedsOption(of_subscriber),
         )?;
         require(
             right.for_anonymous || !user.is_empty(),
-            Rule::NeedsOption(of_anonymous),
+            DenyReason::NeedsOption(of_anonymous),
         )?;
         require(
             is_subscribed || right.for_client && !is_protected,
-            Rule::NotSubscribed,
+            DenyReason::NotSubscribed,
         )
     }
 }

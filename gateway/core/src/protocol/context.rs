@@ -17,7 +17,7 @@ use proto::rules::{ChannelRules, NamespaceRules};
 use proto::time::Timestamp;
 
 use super::{Close, Encoded, Encoding, Note, Opaque, RequestId, SharedFrame};
-use crate::access::{self, Authorization, Caller, Principal, Rule, SendEvent, Subscribe};
+use crate::access::{self, Authorization, Caller, DenyReason, Principal, SendEvent, Subscribe};
 use crate::broadcast::Broadcast;
 use crate::connection::{Connection, Limits};
 use crate::history::Rewind;
@@ -356,7 +356,11 @@ impl Context<'_> {
     ///
     /// # Errors
     /// They are too many.
-    pub fn check_subscriptions(&self, principal: Principal<'_>, count: usize) -> Result<(), Rule> {
+    pub fn check_subscriptions(
+        &self,
+        principal: Principal<'_>,
+        count: usize,
+    ) -> Result<(), DenyReason> {
         access::check_subscriptions(self.connection.app(), principal, self.limits, count)
     }
 

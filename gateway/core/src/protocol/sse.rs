@@ -23,7 +23,7 @@ use std::time::Duration;
 use proto::app::App;
 use proto::position::{Gap, Position};
 
-use crate::access::{Principal, Rule, check_subscriptions};
+use crate::access::{DenyReason, Principal, check_subscriptions};
 use crate::connection::Limits;
 use crate::protocol::has_control;
 
@@ -62,7 +62,7 @@ const UNKNOWN: &str = "-";
 /// A message for the client, with the limit that binds.
 pub fn check_count(app: &App, channels: usize, limits: &Limits) -> Result<(), String> {
     let (most, remedy) = match check_subscriptions(app, Principal::Client, limits, channels) {
-        Err(Rule::TooManySubscriptions(most)) if (most as usize) < CHANNELS_MAX => {
+        Err(DenyReason::TooManySubscriptions(most)) if (most as usize) < CHANNELS_MAX => {
             (most as usize, " (subscriptions_max); name fewer")
         }
         _ if channels > CHANNELS_MAX => (CHANNELS_MAX, "; open another stream for the others"),

@@ -16,7 +16,7 @@ use super::session::{Centrifuge, Wait};
 use super::subscription::Origin;
 use super::{Refusal, Terms};
 use crate::access;
-use crate::access::{Basis, Proof, Rule};
+use crate::access::{Basis, DenyReason, Proof};
 use crate::protocol::{Action, Context, RequestId};
 use crate::token::Purpose;
 
@@ -277,7 +277,7 @@ impl Centrifuge {
         let subscription = self
             .subscriptions
             .authorized(&request.channel)
-            .ok_or(Rule::NotSubscribed)?;
+            .ok_or(DenyReason::NotSubscribed)?;
         if request.token.is_empty() {
             return Err(error::BAD_REQUEST.into());
         }

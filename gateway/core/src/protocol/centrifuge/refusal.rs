@@ -6,7 +6,7 @@ use proto::outcome::{Operation, Outcome};
 
 use super::codes::{Code, disconnect, error};
 use super::messages::{Disconnect, Error};
-use crate::access::Rule;
+use crate::access::DenyReason;
 use crate::limits::Limiter;
 use crate::protocol::RefusedRequest;
 use crate::token;
@@ -31,7 +31,7 @@ pub(super) enum Rejection {
 pub(super) enum Cause {
     /// The request is wrong, or the backend has refused it.
     Request,
-    Rule(Rule),
+    DenyReason(DenyReason),
     Token(Box<token::Error>),
     Limit(Limiter),
     /// The owner of the channel, or the gateway.
@@ -53,7 +53,8 @@ impl Refusal {
 
     /// Tells the client which rule has refused it.
     pub(super) fn explained(mut self) -> Self {
-        if let (Rejection::Error(error), Cause::Rule(rule)) = (&mut self.rejection, &self.cause)
+        if let (Rejection::Error(error), Cause::DenyReason(rule)) =
+            (&mut self.rejection, &self.cause)
             && !error.message.contains(':')
         {
             error.message = format!("{}: {rule}", error.message);
@@ -115,7 +116,7 @@ impl Refusal {
             reason: words,
         })) = &self.rejection;
         let outcome = match (&self.cause, code) {
-            (Cause::Rule(rule), _) => rule.code().into(),
+            (Cause::DenyReason(rule), _) => rule.code().into(),
             (Cause::Token(error), _) => error.code().into(),
             (Cause::Cluster(code), _) => (*code).into(),
             (Cause::Limit(_), _) | (_, 106 | 111 | 3_013 | 3_505) => ErrorCode::RateLimited.into(),
@@ -128,7 +129,7 @@ impl Refusal {
         let mut refused = RefusedRequest::new(operation, outcome, format!("{words} ({code})"));
         (refused.channel, refused.is_counted) = (channel.map(Into::into), self.is_counted);
         match &self.cause {
-            Cause::Rule(rule) => refused.message += &format!(": {rule}"),
+            Cause::DenyReason(rule) => refused.message += &format!(": {rule}"),
             Cause::Token(error) => {
                 refused.message += &format!(": {error}");
                 refused.bad_credential = Some(error.reason());
@@ -176,8 +177,8 @@ impl From<ErrorCode> for Refusal {
     }
 }
 
-impl From<Rule> for Refusal {
-    fn from(rule: Rule) -> Self {
+impl From<DenyReason> for Refusal {
+    fn from(rule: DenyReason) -> Self {
         if let Some(limiter) = rule.limiter() {
             let code = match limiter {
                 Limiter::Subscriptions => error::LIMIT_EXCEEDED,
@@ -186,15 +187,17 @@ impl From<Rule> for Refusal {
             return Self::limited(code, limiter, rule);
         }
         let error = match rule {
-            Rule::PayloadTooLarge { .. } => return Self::too_large(rule),
-            Rule::UnknownNamespace => error::UNKNOWN_CHANNEL.into(),
-            Rule::NameNotAllowed => error::BAD_REQUEST.into(),
-            Rule::Exceeds(..) | Rule::InfoTooLarge(_) => error::BAD_REQUEST.because(rule),
-            Rule::NoHistory | Rule::NoMembers => error::NOT_AVAILABLE.into(),
-            Rule::MemberNeedsUser => error::PERMISSION_DENIED.because(rule),
+            DenyReason::PayloadTooLarge { .. } => return Self::too_large(rule),
+            DenyReason::UnknownNamespace => error::UNKNOWN_CHANNEL.into(),
+            DenyReason::NameNotAllowed => error::BAD_REQUEST.into(),
+            DenyReason::Exceeds(..) | DenyReason::InfoTooLarge(_) => {
+                error::BAD_REQUEST.because(rule)
+            }
+            DenyReason::NoHistory | DenyReason::NoMembers => error::NOT_AVAILABLE.into(),
+            DenyReason::MemberNeedsUser => error::PERMISSION_DENIED.because(rule),
             _ => Error::from(error::PERMISSION_DENIED),
         };
-        Self::from(error).caused_by(Cause::Rule(rule))
+        Self::from(error).caused_by(Cause::DenyReason(rule))
     }
 }
 

@@ -25,7 +25,7 @@ use super::session::{self, Centrifuge};
 use super::subscription::{Origin, Stage, Subscription};
 use super::{Form, Refusal, Terms, convert};
 use crate::access;
-use crate::access::{Authorization, Caller, Denial, Principal, Proof, Rule, Subscribe};
+use crate::access::{Authorization, Caller, Denial, DenyReason, Principal, Proof, Subscribe};
 use crate::history::Rewind;
 use crate::limits::Limiter;
 use crate::protocol::{self, Action, Context, Recover, RequestId};
@@ -120,7 +120,11 @@ impl Centrifuge {
         Ok(self.check_count(self.subscriptions.len() + 1, context)?)
     }
 
-    pub(super) fn check_count(&self, count: usize, context: &Context<'_>) -> Result<(), Rule> {
+    pub(super) fn check_count(
+        &self,
+        count: usize,
+        context: &Context<'_>,
+    ) -> Result<(), DenyReason> {
         context.check_subscriptions(Principal::Connected(&self.user), count)
     }
 
@@ -268,8 +272,11 @@ impl Centrifuge {
         }
         if let Some(filter) = &request.tf {
             if !rights.choices.may_filter {
-                return Err(Refusal::from(error::BAD_REQUEST)
-                    .caused_by(Cause::Rule(Rule::NeedsOption("allow_tags_filter"))));
+                return Err(
+                    Refusal::from(error::BAD_REQUEST).caused_by(Cause::DenyReason(
+                        DenyReason::NeedsOption("allow_tags_filter"),
+                    )),
+                );
             }
             filter.check()?;
             reserve(filter.bytes(), context)?;

@@ -14,7 +14,9 @@ use super::refusal::error;
 use super::session::PusherSession;
 use super::tokens::{Lease, Obstacle, Tokens};
 use super::{auth, member};
-use crate::access::{Authorization, Basis, Caller, Principal, Proof, Rule, Subscribe, check_info};
+use crate::access::{
+    Authorization, Basis, Caller, DenyReason, Principal, Proof, Subscribe, check_info,
+};
 use crate::history::{InvalidRewind, Rewind};
 use crate::protocol::{Action, Context, Recover, RefusedRequest, Subscription};
 
@@ -37,7 +39,7 @@ pub(super) enum Refusal {
     /// With the label of the metric.
     Unauthorized(&'static str, String),
     Forbidden(String),
-    Limited(Rule),
+    Limited(DenyReason),
 }
 
 impl PusherSession {
@@ -200,7 +202,9 @@ fn recover(
     };
     match rights.past {
         Ok(()) => Ok(Recover::Rewind(rewind)),
-        Err(rule @ Rule::UserChannelPast) => Err(Refusal::InvalidRewind(about(channel, rule))),
+        Err(rule @ DenyReason::UserChannelPast) => {
+            Err(Refusal::InvalidRewind(about(channel, rule)))
+        }
         Err(rule) => Err(Refusal::Forbidden(about(channel, rule))),
     }
 }
@@ -242,7 +246,7 @@ impl Refusal {
             }
             Self::Limited(rule) => {
                 limiter = rule.limiter();
-                let is_rate = matches!(rule, Rule::SubscribeRate(_));
+                let is_rate = matches!(rule, DenyReason::SubscribeRate(_));
                 let status = if is_rate { 429 } else { 400 };
                 ("LimitReached", status, "limit_reached", rule.to_string())
             }

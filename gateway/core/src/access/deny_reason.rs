@@ -10,7 +10,7 @@ use crate::token::Grant;
 /// Why a caller may not do something in a channel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "each variant has its text")]
-pub enum Rule {
+pub enum DenyReason {
     #[error("{}", .0.describe(*.1))]
     Exceeds(Bound, u16),
     #[error("the info has more than {0} bytes (user_info_bytes_max)")]
@@ -85,7 +85,7 @@ pub enum Rule {
     NotSubscribed,
 }
 
-impl Rule {
+impl DenyReason {
     /// The code for HTTP, for the console and for status.
     pub fn code(self) -> ErrorCode {
         match self {
