@@ -185,7 +185,7 @@ impl Inspector {
     /// The owner has refused, or the outcome is unknown.
     pub async fn publish(
         &self,
-        order: core::uplink::Order,
+        order: core::uplink::OwnerRequest,
     ) -> Result<core::uplink::Accepted, ErrorCode> {
         self.mesh.publish(order).await
     }

@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::config::Config;
-use crate::core::uplink::{Accepted, Order};
+use crate::core::uplink::{Accepted, OwnerRequest};
 use crate::error::Error;
 use crate::mesh;
 use crate::metrics::Metrics;
@@ -53,7 +53,7 @@ impl Publisher {
     ///
     /// # Errors
     /// The owner refused the event, or the outcome is unknown.
-    pub async fn publish(&self, order: Order) -> Result<Accepted, ErrorCode> {
+    pub async fn publish(&self, order: OwnerRequest) -> Result<Accepted, ErrorCode> {
         self.mesh.publish(order).await
     }
 

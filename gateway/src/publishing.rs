@@ -10,7 +10,7 @@ use proto::time::UnixTime;
 use serde::Deserialize;
 
 use crate::context::Context;
-use crate::core::uplink::{Accepted, Order};
+use crate::core::uplink::{Accepted, OwnerRequest};
 use crate::core::work::Party;
 use crate::metrics::PublishCount;
 use crate::problem::Problem;
@@ -46,7 +46,7 @@ pub(crate) async fn publish(
     context: &Context,
     app: &App,
     party: Party,
-    orders: Vec<Order>,
+    orders: Vec<OwnerRequest>,
     count: &Arc<PublishCount>,
 ) -> Result<Receipt, Problem> {
     debug_assert!(
@@ -74,7 +74,7 @@ pub(crate) fn check_rate(
 pub(crate) async fn publish_unlimited(
     context: &Context,
     party: Party,
-    mut orders: Vec<Order>,
+    mut orders: Vec<OwnerRequest>,
     count: &Arc<PublishCount>,
 ) -> Receipt {
     // Not earlier, because the time of an app's proxy is no delay of Dunlin.

@@ -21,7 +21,7 @@ use proto_bus::traces::SharedTraces;
 use crate::context::Context;
 use crate::core::broadcast::ORDER;
 use crate::core::protocol::RefusedRequest;
-use crate::core::uplink::{Action, Order};
+use crate::core::uplink::{Action, OwnerRequest};
 use crate::core::worker::{Selection, Subscribers};
 use crate::problem::Problem;
 use crate::worker::Access;
@@ -145,7 +145,7 @@ impl Recorder {
 
     /// Records the channel of a publish, and returns its event, without the result. `None`: nothing is
     /// traced, or the order is no message for clients.
-    pub(crate) fn observe_publish(&self, order: &Order) -> Option<Event> {
+    pub(crate) fn observe_publish(&self, order: &OwnerRequest) -> Option<Event> {
         let content = match order.action() {
             Action::Publish(content) if &*content.event != ORDER => content,
             _ => return None,

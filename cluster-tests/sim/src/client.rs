@@ -21,7 +21,8 @@ use serde_json::Value;
 use crate::instance::{Account, Timeline};
 use crate::payloads;
 use crate::trace::{
-    Channel, Connection, Fact, HistoryFact, MastodonFact, Order, Protocol, SessionFact, Trace, User,
+    Channel, Connection, Fact, HistoryFact, MastodonFact, Protocol, RequestNumber, SessionFact,
+    Trace, User,
 };
 use crate::workload::{CHANNELS, channel_of};
 pub use apps::{app, protected_app};
@@ -336,7 +337,12 @@ fn unsubscribed(connection: Connection, channel: Channel) -> Fact {
 }
 
 /// The publish request of an event; `None`: no publisher has sent it. Records damaged data.
-fn received_order(channel: Channel, event: &str, data: &str, trace: &mut Trace) -> Option<Order> {
+fn received_order(
+    channel: Channel,
+    event: &str,
+    data: &str,
+    trace: &mut Trace,
+) -> Option<RequestNumber> {
     let order = payloads::order_in(event, data)?;
     if payloads::order_in_event(event).is_some() && payloads::mixed(order).data.to_text() != data {
         trace.add(Fact::Arrived {

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use gateway_core::edge::{self, Edge};
 use gateway_core::step::{FollowId, Step};
 use gateway_core::uplink::Action;
-use gateway_core::uplink::{Order, Ticket};
+use gateway_core::uplink::{OwnerRequest, Ticket};
 use gateway_core::workers::WorkerId;
 use node_core::cluster::agreed::Agreed;
 use node_core::cluster::gateways::LiveGateways;
@@ -139,7 +139,7 @@ impl Fleet {
     /// Publishes so many bytes at the last gateway.
     pub fn publish(&mut self, channel: &str, bytes: usize) {
         self.ids += 1;
-        let order = Order::unchecked(
+        let order = OwnerRequest::unchecked(
             key(channel),
             Action::Publish(Content::new("e", "x".repeat(bytes))),
             UnixTime(self.now.0),

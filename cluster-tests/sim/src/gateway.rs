@@ -38,7 +38,7 @@ use super::client::{Command, Handshake};
 use super::features::Feature;
 use super::mistakes::{self, Mistake};
 use super::network::Subject;
-use super::trace::{Answer, Connection, Fact, Order, Trace};
+use super::trace::{Answer, Connection, Fact, RequestNumber, Trace};
 use super::worker::{Operation, Worker};
 use super::workload::Place;
 pub use crowding::CrowdInput;
@@ -107,9 +107,9 @@ pub struct Outgoing {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PublishRequest {
     /// This request.
-    pub order: Order,
+    pub order: RequestNumber,
     /// The first request with the same key.
-    pub first: Order,
+    pub first: RequestNumber,
 }
 
 /// What a gateway receives from outside the cluster.
@@ -118,7 +118,7 @@ pub enum ClientInput {
     /// A client acts.
     Client(Place, Action),
     /// A publisher publishes.
-    Publish(PublishRequest, uplink::Order),
+    Publish(PublishRequest, uplink::OwnerRequest),
     /// A backend reads this page and the following ones.
     Read(Read),
     /// A backend clears a history.

@@ -132,7 +132,7 @@ mod testing {
     use proto::position::{Epoch, Gap, GapReason, Offset, Position};
 
     use super::Verdict;
-    use crate::trace::{Answer, Connection, Fact, Order, Page, Trace, User, Users};
+    use crate::trace::{Answer, Connection, Fact, Page, RequestNumber, Trace, User, Users};
 
     /// The index of the fact that breaks the promise.
     pub(super) fn broken_at(
@@ -188,7 +188,7 @@ mod testing {
         }
     }
 
-    pub(super) fn published(epoch: u64, offset: u64, order: Order) -> Fact {
+    pub(super) fn published(epoch: u64, offset: u64, order: RequestNumber) -> Fact {
         Fact::Published {
             node: 0,
             fence: 1,
@@ -198,7 +198,7 @@ mod testing {
         }
     }
 
-    pub(super) fn asked(order: Order) -> Fact {
+    pub(super) fn asked(order: RequestNumber) -> Fact {
         Fact::PublishRequested {
             order,
             gateway: 0,
@@ -208,7 +208,7 @@ mod testing {
         }
     }
 
-    pub(super) fn asked_again(order: Order, first: Order) -> Fact {
+    pub(super) fn asked_again(order: RequestNumber, first: RequestNumber) -> Fact {
         Fact::PublishRequested {
             order,
             gateway: 1,
@@ -218,7 +218,7 @@ mod testing {
         }
     }
 
-    pub(super) fn accepted(order: Order, epoch: u64, offset: u64) -> Fact {
+    pub(super) fn accepted(order: RequestNumber, epoch: u64, offset: u64) -> Fact {
         Fact::Answered {
             order,
             answer: Answer::Accepted(at(epoch, offset)),
@@ -249,7 +249,7 @@ mod testing {
         }
     }
 
-    pub(super) fn delivered(epoch: u64, offset: u64, order: Order) -> Fact {
+    pub(super) fn delivered(epoch: u64, offset: u64, order: RequestNumber) -> Fact {
         Fact::Delivered {
             connection: 1,
             channel: 0,

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use proto::content::{Content, Payload, Tags};
 
-use crate::trace::Order;
+use crate::trace::RequestNumber;
 
 /// The event of a text without tags. Its payload is the number of the request.
 const TEXT_EVENT: &str = "e";
@@ -12,12 +12,12 @@ const TEXT_EVENT: &str = "e";
 const EVENT_PREFIX: &str = "order-";
 
 /// A message that format 1 can carry.
-pub fn text(order: Order) -> Content {
+pub fn text(order: RequestNumber) -> Content {
     Content::new(TEXT_EVENT, order.to_string())
 }
 
 /// Of eight messages, one has bytes, one has tags, and one has both. The others are [`text`].
-pub fn mixed(order: Order) -> Content {
+pub fn mixed(order: RequestNumber) -> Content {
     // These bytes are not UTF-8.
     let bytes = || {
         Payload::from(Bytes::from(
@@ -40,12 +40,12 @@ pub fn mixed(order: Order) -> Content {
 }
 
 /// The request of a message with bytes or tags. `None`: the event is another one.
-pub fn order_in_event(event: &str) -> Option<Order> {
+pub fn order_in_event(event: &str) -> Option<RequestNumber> {
     event.strip_prefix(EVENT_PREFIX)?.parse().ok()
 }
 
 /// The request of an event with this data. `None`: no publisher has sent the event.
-pub fn order_in(event: &str, data: &str) -> Option<Order> {
+pub fn order_in(event: &str, data: &str) -> Option<RequestNumber> {
     match event {
         TEXT_EVENT => Some(data.parse().expect("our texts are numbers")),
         _ => order_in_event(event),
@@ -53,6 +53,6 @@ pub fn order_in(event: &str, data: &str) -> Option<Order> {
 }
 
 /// The request of a publisher's message.
-pub fn order_of(content: &Content) -> Order {
+pub fn order_of(content: &Content) -> RequestNumber {
     order_in(&content.event, &content.data.to_text()).expect("a publisher has sent it")
 }

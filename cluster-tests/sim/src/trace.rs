@@ -72,7 +72,7 @@ pub type Users = u64;
 /// The number of a connection. A client has a new one each time it connects.
 pub type Connection = u32;
 /// The number of a publish request. Its message contains it.
-pub type Order = u32;
+pub type RequestNumber = u32;
 
 /// The protocol of a client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -76,7 +76,7 @@ pub struct Worker {
     /// The ids of new connections, until the gateway takes them.
     pub opened: Vec<(Connection, ConnectionId)>,
     /// The orders of clients, until the gateway takes them.
-    pub orders: Vec<uplink::Order>,
+    pub orders: Vec<uplink::OwnerRequest>,
     /// What operators have done since it ran.
     pub operations: Vec<Operation>,
     is_leaving: bool,
@@ -475,7 +475,7 @@ impl Worker {
             }
             // Visitors do not read the reply, so it does not wait for the owner.
             Some((question, questions::Ask::Publish(authorization, content, _))) => {
-                self.orders.push(uplink::Order::unchecked(
+                self.orders.push(uplink::OwnerRequest::unchecked(
                     authorization.key().clone(),
                     uplink::Action::Publish(content.clone()),
                     UnixTime(0),

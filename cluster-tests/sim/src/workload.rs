@@ -16,7 +16,7 @@ use proto::time::UnixTime;
 use super::payloads;
 use super::random::Random;
 use super::rules::{NAMES, namespace_of};
-use super::trace::{Channel, Connection, Order, User};
+use super::trace::{Channel, Connection, RequestNumber, User};
 
 /// The number of ordinary channels.
 pub const CHANNELS: Channel = 12;
@@ -64,7 +64,7 @@ pub fn is_traced(key: &ChannelKey) -> bool {
 }
 
 /// The publish request of a publication.
-pub fn order_of(publication: &Publication) -> Order {
+pub fn order_of(publication: &Publication) -> RequestNumber {
     payloads::order_of(publication.content().expect("a message"))
 }
 
@@ -72,26 +72,25 @@ pub fn order_of(publication: &Publication) -> Order {
 pub const REPEATS: u8 = 5;
 
 /// Whether a publish has an idempotency key.
-pub fn is_keyed(order: Order) -> bool {
+pub fn is_keyed(order: RequestNumber) -> bool {
     order.is_multiple_of(3)
 }
 
 /// The order for a publish request.
 pub fn publish(
     key: &ChannelKey,
-    order: Order,
+    order: RequestNumber,
     content: Content,
     accepted_at: UnixTime,
-) -> uplink::Order {
-    uplink::Order::unchecked(key.clone(), Action::Publish(content), accepted_at).with_idempotency(
-        is_keyed(order).then(|| {
+) -> uplink::OwnerRequest {
+    uplink::OwnerRequest::unchecked(key.clone(), Action::Publish(content), accepted_at)
+        .with_idempotency(is_keyed(order).then(|| {
             let digest = Digest(u128::from(order));
             Idempotency {
                 key: digest,
                 body: digest,
             }
-        }),
-    )
+        }))
 }
 
 /// The place of a connected client.

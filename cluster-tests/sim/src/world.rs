@@ -52,7 +52,7 @@ use super::network::{Network, SUBJECTS, Subject};
 use super::node::{self as nodes, Node};
 use super::random::Random;
 use super::scenario::{CLIENTS_MAX, Scenario};
-use super::trace::{Channel, Connection, Fact, Order, Process, Trace};
+use super::trace::{Channel, Connection, Fact, Process, RequestNumber, Trace};
 use super::workload::{self, CHANNELS, Client};
 use agreeing::Proposal;
 use leading::Membership;
@@ -121,7 +121,7 @@ enum Event {
     /// It reads again, if it still has this connection.
     Read(usize, Connection),
     Publish,
-    Again(Order),
+    Again(RequestNumber),
     /// A backend reads or clears a history.
     History,
     Mastodon(mastodon::Event),
@@ -347,12 +347,12 @@ pub struct World {
     /// By number, also those that the scenario leaves out.
     clients: Vec<Client>,
     connections: Connection,
-    orders: Order,
+    orders: RequestNumber,
     /// The number of the last message or call in the app that revokes tokens.
     revocable_number: u32,
     /// Requests that publishers may repeat with the same key: the channel, and the
     /// remaining repetitions.
-    keyed: BTreeMap<Order, (Channel, u8)>,
+    keyed: BTreeMap<RequestNumber, (Channel, u8)>,
     channels: Vec<ChannelKey>,
     shards: Vec<ShardId>,
     founding: Founding,

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use gateway::core::uplink::{Accepted, Order, Settled, Ticket, Uplink};
+use gateway::core::uplink::{Accepted, OwnerRequest, Settled, Ticket, Uplink};
 use node::core::shard::effect::{Count, Decision};
 use node::core::shard::{Input, Shard, Tenure};
 use proptest::prelude::*;
@@ -165,7 +165,7 @@ impl World {
             key: Digest(u128::from(wish)),
             body: Digest(0),
         };
-        let order = Order::unchecked(
+        let order = OwnerRequest::unchecked(
             ChannelKey {
                 app: "a".parse().unwrap(),
                 channel: "c".parse().unwrap(),

@@ -83,7 +83,7 @@ fn only_the_server_s_own_channels_bypass_the_decision_about_access() {
         let bypasses = ["by_server", "of_session", "of_operator"]
             .iter()
             .any(|call| product.contains(&format!("Authorization::{call}")))
-            || product.contains("Order::unchecked") && name != "core/src/access.rs";
+            || product.contains("OwnerRequest::unchecked") && name != "core/src/access.rs";
         callers.extend((bypasses && !name.contains("/tests")).then_some(name));
     }
     assert_eq!(

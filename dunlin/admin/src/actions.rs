@@ -17,7 +17,7 @@ use admin_core::wire::api::plan::Plan;
 use admin_core::wire::entry::{Entry, EventDetails};
 use admin_core::wire::errand::Errand;
 use admin_core::wire::errand::Inquiry;
-use admin_core::wire::messages::Order;
+use admin_core::wire::messages::AdminMessage;
 use apps_core::edit::{Refusal, Settings};
 use axum::extract::{FromRequest, FromRequestParts, Request};
 use axum::response::Json;
@@ -175,7 +175,9 @@ fn record(admin: &Admin, entry: Entry) {
         .journal
         .send_modify(|journal| journal.add(entry.clone()));
     if admin.role == Role::Node {
-        admin.relay.send(Address::Orders, &Order::Record(entry));
+        admin
+            .relay
+            .send(Address::Orders, &AdminMessage::Record(entry));
     }
 }
 

@@ -9,7 +9,7 @@ use admin_core::stats::outcomes::Outcomes;
 use admin_core::wire::errand::{
     Errand, Fragment, MissingPeer, Peer, PeerRole, Replies, Reply, Request, not_understood,
 };
-use admin_core::wire::messages::Order;
+use admin_core::wire::messages::AdminMessage;
 use apps_core::edit::Refusal;
 use proto::app::{App, Apps};
 use proto::console::Subject;
@@ -249,7 +249,9 @@ async fn send(
     let collect = async {
         let mut fragments = admin.relay.subscribe(Address::Vitals).await;
         match admin.role {
-            Role::Node => admin.relay.send(Address::Orders, &Order::Errand(request)),
+            Role::Node => admin
+                .relay
+                .send(Address::Orders, &AdminMessage::Errand(request)),
             _ => admin.relay.send(Address::Watch, &("inquiry", request)),
         }
         while !(replies.are_complete() || is_one_enough && replies.have_success()) {

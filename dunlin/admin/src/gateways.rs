@@ -7,7 +7,7 @@ use admin_core::actions::plans::{self, Action};
 use admin_core::routes;
 use admin_core::wire::api::console::{Disconnected, Unanswered};
 use admin_core::wire::errand::Errand;
-use admin_core::wire::messages::{Order, Report, Task};
+use admin_core::wire::messages::{AdminMessage, Report, Task};
 use apps_core::edit::Refusal;
 use proto::channel::{ChannelKey, ChannelName};
 use proto::id::GatewayId;
@@ -119,7 +119,7 @@ async fn order(admin: &Admin, gateway: GatewayId, task: Task) -> Result<(), Refu
     let id = proto::random::number();
     admin
         .relay
-        .send(Address::Orders, &Order::Do { id, gateway, task });
+        .send(Address::Orders, &AdminMessage::Do { id, gateway, task });
     let result = async {
         loop {
             if let Report::Done { id: its, error } = reports.next().await

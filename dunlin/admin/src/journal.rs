@@ -10,7 +10,7 @@ pub use admin_core::events::journal::Absence;
 use admin_core::events::journal::{Journal, Observation, Recorder};
 use admin_core::status::seen::leads;
 use admin_core::wire::entry::Entry;
-use admin_core::wire::messages::Order;
+use admin_core::wire::messages::AdminMessage;
 use node::Membership;
 use proto::id::{NodeId, NodeRef};
 use proto::inspection::{Answer, Question};
@@ -119,7 +119,9 @@ pub async fn record(admin: Admin, membership: Arc<Membership>, me: NodeRef, mut 
             admin
                 .journal
                 .send_modify(|journal| journal.add(entry.clone()));
-            admin.relay.send(Address::Orders, &Order::Record(entry));
+            admin
+                .relay
+                .send(Address::Orders, &AdminMessage::Record(entry));
         }
         let seen = Observation {
             events: &snapshot.events,
@@ -155,10 +157,10 @@ pub async fn record(admin: Admin, membership: Arc<Membership>, me: NodeRef, mut 
 }
 
 /// Takes an order that concerns journals. `me` is the name of this process, if it is a node.
-pub(super) fn receive(admin: &Admin, me: Option<&NodeId>, order: Order) {
+pub(super) fn receive(admin: &Admin, me: Option<&NodeId>, order: AdminMessage) {
     match order {
-        Order::Record(entry) => admin.journal.send_modify(|journal| journal.add(entry)),
-        Order::Recall {
+        AdminMessage::Record(entry) => admin.journal.send_modify(|journal| journal.add(entry)),
+        AdminMessage::Recall {
             by,
             from,
             after,
@@ -170,9 +172,9 @@ pub(super) fn receive(admin: &Admin, me: Option<&NodeId>, order: Order) {
                 (admin.journal.borrow()).recall(after..before, reads_notices, reads_fences);
             admin
                 .relay
-                .send(Address::Orders, &Order::Recalled { to: by, entries });
+                .send(Address::Orders, &AdminMessage::Recalled { to: by, entries });
         }
-        Order::Recalled { to, entries } if Some(&to) == me => {
+        AdminMessage::Recalled { to, entries } if Some(&to) == me => {
             admin.journal.send_modify(|journal| journal.merge(&entries));
         }
         _ => {}

@@ -12,7 +12,9 @@ use admin_core::stats::meter::{
 };
 use admin_core::status::seen::leads;
 use admin_core::wire::entry::Entry;
-use admin_core::wire::messages::{Clients, GatewayNotice, Order, Report, Task, WatchMessage};
+use admin_core::wire::messages::{
+    AdminMessage, Clients, GatewayNotice, Report, Task, WatchMessage,
+};
 use admin_core::wire::vitals::{APPS_MAX, BUSY_MAX, ClientProblems, MemoryVitals, Process};
 use apps_core::FromGateway;
 use dunlin_apps::Mail;
@@ -164,10 +166,10 @@ pub(super) async fn run(admin: Admin, parts: Parts, address: String) {
                 },
             },
             order = orders.next() => match order {
-                Order::Errand(request) => super::errands::receive(&reporter.admin, request),
-                Order::Apps(page) => reporter.send_to_follower(Mail::Page(page)),
+                AdminMessage::Errand(request) => super::errands::receive(&reporter.admin, request),
+                AdminMessage::Apps(page) => reporter.send_to_follower(Mail::Page(page)),
                 order => {
-                    if matches!(order, Order::Recall { after, before, .. } if after != before) {
+                    if matches!(order, AdminMessage::Recall { after, before, .. } if after != before) {
                         reporter.notices.sent.forget();
                     }
                     reporter.perform(order);
@@ -386,8 +388,8 @@ impl Reporter {
         }
     }
 
-    fn perform(&self, order: Order) {
-        let Order::Do { id, gateway, task } = order else {
+    fn perform(&self, order: AdminMessage) {
+        let AdminMessage::Do { id, gateway, task } = order else {
             let me = self.parts.node.as_ref().map(|part| &part.name);
             return journal::receive(&self.admin, me, order);
         };

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use admin_core::wire::messages::Order;
+use admin_core::wire::messages::AdminMessage;
 use apps_core::{FromGateway, Page};
 use node::Tenants;
 use proto::id::AppId;
@@ -117,7 +117,7 @@ async fn announce(tenants: Tenants, relay: Relay, wanted: Arc<Notify>) {
             Vec::from_iter((is_due && catalog.version > 0).then(|| Page::empty(&catalog)))
         };
         for page in pages {
-            relay.send(Address::Orders, &Order::Apps(page));
+            relay.send(Address::Orders, &AdminMessage::Apps(page));
             sleep(PAUSE).await;
         }
     }

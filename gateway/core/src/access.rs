@@ -30,7 +30,7 @@ use sha2::{Digest, Sha512};
 
 use crate::token::Grant;
 use crate::uplink;
-use crate::uplink::Order;
+use crate::uplink::OwnerRequest;
 pub use actions::{
     Action, Basis, Choices, CountMembers, Manage, Publish, ReadHistory, ReadMembers, SendEvent,
     Subscribe,
@@ -198,10 +198,14 @@ impl Authorization<Publish> {
     ///
     /// # Errors
     /// Its data is too large.
-    pub fn order(self, content: Content, accepted_at: UnixTime) -> Result<Order, DenyReason> {
+    pub fn order(
+        self,
+        content: Content,
+        accepted_at: UnixTime,
+    ) -> Result<OwnerRequest, DenyReason> {
         check_payload(self.action.bytes_max, content.data.as_bytes().len())?;
         let action = uplink::Action::Publish(content);
-        Ok(Order::unchecked(self.key, action, accepted_at))
+        Ok(OwnerRequest::unchecked(self.key, action, accepted_at))
     }
 }
 
@@ -215,8 +219,8 @@ impl Authorization<Manage> {
     }
 
     /// The order that performs a command.
-    pub fn order(self, command: CommandKind, accepted_at: UnixTime) -> Order {
-        Order::unchecked(self.key, uplink::Action::Command(command), accepted_at)
+    pub fn order(self, command: CommandKind, accepted_at: UnixTime) -> OwnerRequest {
+        OwnerRequest::unchecked(self.key, uplink::Action::Command(command), accepted_at)
     }
 }
 

@@ -38,7 +38,7 @@ use crate::memory::Shares;
 use crate::prober::{Prober, Record};
 use crate::revocations::Revocations;
 use crate::step::Step;
-use crate::uplink::{Action, Order, Ticket};
+use crate::uplink::{Action, OwnerRequest, Ticket};
 use allowances::Allowances;
 use asking::Inspections;
 use beats::Beats;
@@ -551,7 +551,13 @@ impl Edge {
         }
     }
 
-    fn publish(&mut self, now: Timestamp, ticket: Ticket, order: Order, effects: &mut Vec<Effect>) {
+    fn publish(
+        &mut self,
+        now: Timestamp,
+        ticket: Ticket,
+        order: OwnerRequest,
+        effects: &mut Vec<Effect>,
+    ) {
         if matches!(&order.action, Action::Publish(content) if content.bytes() > self.payload_limit.content())
         {
             return effects.push(Effect::PublishReply((ticket, Err(ErrorCode::TooLarge))));

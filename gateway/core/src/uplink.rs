@@ -67,7 +67,7 @@ pub struct Ticket(pub u64);
 /// A publish or a command for the owner of a channel. An [authorisation](crate::access::Authorization)
 /// makes it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Order {
+pub struct OwnerRequest {
     pub(crate) key: ChannelKey,
     pub(crate) action: Action,
     /// When the gateway accepted the request.
@@ -76,7 +76,7 @@ pub struct Order {
     pub idempotency: Option<Idempotency>,
 }
 
-/// What an [`Order`] asks for.
+/// What an [`OwnerRequest`] asks for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
     /// Publish this message.
@@ -85,7 +85,7 @@ pub enum Action {
     Command(CommandKind),
 }
 
-impl Order {
+impl OwnerRequest {
     /// For operators, benchmarks and simulations, which are no clients. A test lists the callers.
     pub fn unchecked(key: ChannelKey, action: Action, accepted_at: UnixTime) -> Self {
         Self {
@@ -246,7 +246,7 @@ enum Item {
     Publish {
         ticket: Ticket,
         deadline: Timestamp,
-        order: Box<Order>,
+        order: Box<OwnerRequest>,
     },
     Statement(Statement),
 }
@@ -291,7 +291,12 @@ impl Uplink {
     }
 
     /// Queues a publish. `Err`: too many are waiting.
-    pub fn push(&mut self, now: Timestamp, ticket: Ticket, order: Order) -> Result<(), ErrorCode> {
+    pub fn push(
+        &mut self,
+        now: Timestamp,
+        ticket: Ticket,
+        order: OwnerRequest,
+    ) -> Result<(), ErrorCode> {
         if self.waiting.len() >= WAITING_MAX {
             return Err(ErrorCode::Overloaded);
         }
@@ -579,8 +584,8 @@ mod tests {
 
     const FENCE: Fence = Fence(1);
 
-    fn order(data: &str) -> Order {
-        Order {
+    fn order(data: &str) -> OwnerRequest {
+        OwnerRequest {
             key: ChannelKey {
                 app: "a".parse().unwrap(),
                 channel: "c".parse().unwrap(),

@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use crate::budget::Budget;
 use crate::core::access::{Authorization, Manage};
 use crate::core::edge::{ASK_PATIENCE, Input};
-use crate::core::uplink::{Accepted, Action, DEADLINE, Order, Ticket};
+use crate::core::uplink::{Accepted, Action, DEADLINE, OwnerRequest, Ticket};
 use crate::core::work::{Party, Resource, WAIT_MAX};
 use crate::core::worker::Publisher;
 use crate::metrics::PublishCount;
@@ -45,7 +45,7 @@ pub(super) enum Mail {
     /// An input from a worker, and its place among [`NEWS_MAX`].
     News(Input, OwnedSemaphorePermit),
     /// The orders of one request. Their tickets follow each other from this one on.
-    Orders(Ticket, Vec<Order>, Backend),
+    Orders(Ticket, Vec<OwnerRequest>, Backend),
 }
 
 impl Mail {
@@ -134,7 +134,7 @@ impl Handle {
     }
 
     /// Publishes for a backend. Returns after [`DEADLINE`] at the latest, plus a margin.
-    pub(crate) async fn publish(&self, order: Order) -> Result<Accepted, ErrorCode> {
+    pub(crate) async fn publish(&self, order: OwnerRequest) -> Result<Accepted, ErrorCode> {
         let results = self.publish_all(Party::Backend, vec![order], None).await;
         results.map_err(|_| ErrorCode::Overloaded)?.remove(0)
     }
@@ -144,7 +144,7 @@ impl Handle {
     pub(crate) async fn publish_all(
         &self,
         party: Party,
-        orders: Vec<Order>,
+        orders: Vec<OwnerRequest>,
         counted: Option<&Arc<PublishCount>>,
     ) -> Result<Results, NoRoom> {
         let Some(first) = orders.first() else {
@@ -240,7 +240,7 @@ impl Handle {
     }
 
     /// Publishes for a client. `false`: there is no room.
-    pub(crate) fn publish_for(&self, publisher: Publisher, order: Order) -> bool {
+    pub(crate) fn publish_for(&self, publisher: Publisher, order: OwnerRequest) -> bool {
         let mut reservation = self.publishes.reservation(&order.key().app, Party::Clients);
         if !reservation.try_grow(bytes_of(&order)) {
             return false;
@@ -306,7 +306,7 @@ impl Handle {
 }
 
 /// The memory of a publish. Ending the connections or the subscriptions of a user needs no room.
-fn bytes_of(order: &Order) -> usize {
+fn bytes_of(order: &OwnerRequest) -> usize {
     match order.action() {
         Action::Publish(content) if content.is_ending_order() => 0,
         Action::Publish(content) => content.bytes() - content.event.len() + ORDER_BYTES,

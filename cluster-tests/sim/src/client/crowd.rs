@@ -3,7 +3,7 @@
 
 use gateway_core::history::Rewind;
 use gateway_core::hub::ConnectionIndex;
-use gateway_core::uplink::{Action, Order};
+use gateway_core::uplink::{Action, OwnerRequest};
 use proto::app::App;
 use proto::channel::ChannelKey;
 use proto::content::Content;
@@ -33,8 +33,8 @@ pub fn owns(key: &ChannelKey) -> bool {
 }
 
 /// The order with which their backend adds a message to a channel.
-pub fn publish(channel: u8, accepted_at: UnixTime) -> Order {
-    Order::unchecked(
+pub fn publish(channel: u8, accepted_at: UnixTime) -> OwnerRequest {
+    OwnerRequest::unchecked(
         app().channel(name(channel).parse().expect("a valid name")),
         Action::Publish(Content::new("story", "x".repeat(MESSAGE_BYTES))),
         accepted_at,

@@ -10,7 +10,7 @@ use proto::position::{Offset, Position};
 use serde_json::Value;
 
 use super::{parse_gap, received_order};
-use crate::trace::{Channel, Connection, Fact, Order, Trace};
+use crate::trace::{Channel, Connection, Fact, RequestNumber, Trace};
 use crate::workload::{CACHE, channel_number, channel_of};
 
 /// In place of the head of a response and its `retry`.
@@ -139,7 +139,7 @@ impl Subscription {
         });
     }
 
-    fn receive(&mut self, position: Position, order: Order, trace: &mut Trace) {
+    fn receive(&mut self, position: Position, order: RequestNumber, trace: &mut Trace) {
         let (connection, channel) = (self.connection, self.channel);
         // The retained publication does not move the position.
         let is_retained =

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use gateway_core::uplink::{Order, Ticket};
+use gateway_core::uplink::{OwnerRequest, Ticket};
 use proto::position::{Epoch, Position};
 use proto::time::{Timestamp, UnixTime};
 
@@ -46,7 +46,7 @@ impl Serving {
         (ticket, input): (Ticket, CrowdInput),
         trace: &Trace,
         out: &mut Outgoing,
-    ) -> Option<Order> {
+    ) -> Option<OwnerRequest> {
         match input {
             CrowdInput::Publish(channel, wall) => {
                 self.stories.unanswered.insert(ticket, channel);

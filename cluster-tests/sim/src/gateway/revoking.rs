@@ -7,7 +7,7 @@ use std::sync::Arc;
 use gateway_core::edge::Input;
 use gateway_core::revocations::Revocations;
 use gateway_core::token::{self, Purpose};
-use gateway_core::uplink::{Action, Order, Ticket};
+use gateway_core::uplink::{Action, OwnerRequest, Ticket};
 use gateway_core::worker;
 use gateway_core::workers::WorkerId;
 use proto::content::Content;
@@ -76,7 +76,7 @@ impl Serving {
         (ticket, input): (Ticket, RevocableInput),
         trace: &mut Trace,
         out: &mut Outgoing,
-    ) -> Option<Order> {
+    ) -> Option<OwnerRequest> {
         let (app, wall) = (visitor::app(), visitor::time(trace.now()));
         let (key, action) = match input {
             RevocableInput::Visit(worker, visit) => {
@@ -116,7 +116,7 @@ impl Serving {
                 (visitor::channel_of(call.user), command)
             }
         };
-        Some(Order::unchecked(key, action, wall))
+        Some(OwnerRequest::unchecked(key, action, wall))
     }
 
     /// The next message of a client of this worker, for the edge.

@@ -151,7 +151,7 @@ impl Serving {
             ClientInput::Clear(key) => {
                 self.clears.insert(ticket, channel_of(&key));
                 let action = uplink::Action::Command(CommandKind::ClearHistory);
-                uplink::Order::unchecked(key, action, proto::time::UnixTime(0))
+                uplink::OwnerRequest::unchecked(key, action, proto::time::UnixTime(0))
             }
             ClientInput::Revocable(input) => {
                 self.submit_revocable(now, (ticket, input), trace, out)?

@@ -19,7 +19,9 @@ use proto::position::{Epoch, Gap, GapReason, Offset, Position};
 use super::{Verdict, broken};
 use crate::clock::Moment;
 use crate::coverage::Case;
-use crate::trace::{Answer, Channel, Connection, Fact, HistoryFact, Order, Protocol, Trace};
+use crate::trace::{
+    Answer, Channel, Connection, Fact, HistoryFact, Protocol, RequestNumber, Trace,
+};
 
 /// How much faster than real time the clock of an owner may be, in percent.
 const CLOCKS_PERCENT: u32 = 3;
@@ -30,9 +32,9 @@ const HELD: Duration = Duration::from_millis(300);
 type Positions = HashMap<(Connection, Channel), (Position, usize)>;
 
 pub fn check(trace: &Trace) -> Verdict {
-    let mut placed: HashMap<Order, (Channel, usize)> = HashMap::new();
-    let mut first: HashMap<Order, Order> = HashMap::new();
-    let mut acknowledged: HashMap<(Channel, Position), (Order, usize)> = HashMap::new();
+    let mut placed: HashMap<RequestNumber, (Channel, usize)> = HashMap::new();
+    let mut first: HashMap<RequestNumber, RequestNumber> = HashMap::new();
+    let mut acknowledged: HashMap<(Channel, Position), (RequestNumber, usize)> = HashMap::new();
     let mut positions = Positions::new();
     let mut placed_at: HashMap<Position, Moment> = HashMap::new();
     let mut heads: HashMap<Epoch, Offset> = HashMap::new();
@@ -181,7 +183,7 @@ fn track(entry: usize, fact: &Fact, positions: &mut Positions) {
 
 fn settled(
     entry: usize,
-    acknowledged: &HashMap<(Channel, Position), (Order, usize)>,
+    acknowledged: &HashMap<(Channel, Position), (RequestNumber, usize)>,
     positions: &Positions,
 ) -> Verdict {
     for ((channel, position), (order, placed_at)) in acknowledged {

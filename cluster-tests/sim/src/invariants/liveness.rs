@@ -6,16 +6,16 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use super::{Verdict, broken};
-use crate::trace::{Answer, Channel, Connection, Fact, Order, Process, SessionFact, Trace};
+use crate::trace::{Answer, Channel, Connection, Fact, Process, RequestNumber, SessionFact, Trace};
 
 #[derive(Default)]
 struct Checker {
     /// Whether each subscription has received its position.
     subscriptions: BTreeMap<(Connection, Channel), bool>,
     /// Orders without an answer, and their gateways.
-    open: HashMap<Order, u8>,
+    open: HashMap<RequestNumber, u8>,
     /// Probes that have not arrived yet.
-    awaited: BTreeSet<(Connection, Channel, Order)>,
+    awaited: BTreeSet<(Connection, Channel, RequestNumber)>,
     /// Clients that wait for the answer to their first token.
     authenticating: BTreeSet<Connection>,
     whole: bool,

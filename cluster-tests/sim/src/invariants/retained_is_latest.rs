@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, HashMap};
 use proto::position::{Epoch, Offset, Position};
 
 use super::{Verdict, broken};
-use crate::trace::{Channel, Connection, Fact, HistoryFact, Order, Trace};
+use crate::trace::{Channel, Connection, Fact, HistoryFact, RequestNumber, Trace};
 
 /// Judges a trace.
 pub fn check(trace: &Trace) -> Verdict {
-    let mut published: HashMap<Epoch, BTreeMap<Offset, Order>> = HashMap::new();
+    let mut published: HashMap<Epoch, BTreeMap<Offset, RequestNumber>> = HashMap::new();
     let mut attached: HashMap<(Connection, Channel), Position> = HashMap::new();
     let mut cleared = HashMap::new();
     for (entry, fact) in trace.facts() {

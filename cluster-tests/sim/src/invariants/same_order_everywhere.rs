@@ -7,14 +7,14 @@ use std::collections::{HashMap, HashSet};
 use proto::position::{Epoch, Position};
 
 use super::{Verdict, broken};
-use crate::trace::{Answer, Channel, Fact, Order, Trace};
+use crate::trace::{Answer, Channel, Fact, RequestNumber, Trace};
 
 pub fn check(trace: &Trace) -> Verdict {
-    let mut placed: HashMap<Position, (Channel, Order)> = HashMap::new();
-    let mut gateways: HashMap<Order, u8> = HashMap::new();
-    let mut first: HashMap<Order, Order> = HashMap::new();
-    let mut repeated: HashSet<Order> = HashSet::new();
-    let mut latest: HashMap<(Epoch, u8), Order> = HashMap::new();
+    let mut placed: HashMap<Position, (Channel, RequestNumber)> = HashMap::new();
+    let mut gateways: HashMap<RequestNumber, u8> = HashMap::new();
+    let mut first: HashMap<RequestNumber, RequestNumber> = HashMap::new();
+    let mut repeated: HashSet<RequestNumber> = HashSet::new();
+    let mut latest: HashMap<(Epoch, u8), RequestNumber> = HashMap::new();
     for (entry, fact) in trace.facts() {
         match fact {
             // A repetition may come before the original, if that waits in a process that

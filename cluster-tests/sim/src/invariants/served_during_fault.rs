@@ -11,14 +11,14 @@ use super::{Verdict, broken};
 use crate::clock::Moment;
 use crate::coverage::Case;
 use crate::faults::Fault;
-use crate::trace::{Answer, Channel, Connection, Fact, Order, Trace};
+use crate::trace::{Answer, Channel, Connection, Fact, RequestNumber, Trace};
 
 /// The time for the acknowledgement and all deliveries.
 pub const SERVED_WITHIN: Duration = Duration::from_secs(3);
 
 /// A request that has to be served.
 struct Request {
-    order: Order,
+    order: RequestNumber,
     at: Moment,
     channel: Channel,
     is_acknowledged: bool,

@@ -7,12 +7,12 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use super::{Verdict, broken};
-use crate::trace::{Asked, Claim, Connection, Fact, Order, Trace};
+use crate::trace::{Asked, Claim, Connection, Fact, RequestNumber, Trace};
 
 pub fn check(trace: &Trace) -> Verdict {
     let (mut users, mut stalled) = (BTreeMap::new(), BTreeSet::new());
     // With the entry, and the offset if the client has learned it.
-    let mut received = HashMap::<Order, Vec<(Connection, usize, _)>>::new();
+    let mut received = HashMap::<RequestNumber, Vec<(Connection, usize, _)>>::new();
     for (entry, fact) in trace.facts() {
         match *fact {
             Fact::Belongs {

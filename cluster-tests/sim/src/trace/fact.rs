@@ -3,7 +3,7 @@
 use proto::position::{Gap, Position};
 
 use super::{
-    Answer, Channel, Connection, HistoryFact, Hook, MastodonFact, Order, Process, Protocol,
+    Answer, Channel, Connection, HistoryFact, Hook, MastodonFact, Process, Protocol, RequestNumber,
     RevocationFact, SessionFact, User, Users,
 };
 use crate::clock::Moment;
@@ -65,7 +65,7 @@ pub enum Fact {
         /// The position of the publication.
         position: Position,
         /// The publish request.
-        order: Order,
+        order: RequestNumber,
     },
     /// The cluster has decided that a shard starts empty.
     StartedEmpty {
@@ -84,7 +84,7 @@ pub enum Fact {
     /// A fault has lasted for so long that the other processes have to serve this request.
     MustServe {
         /// The request.
-        order: Order,
+        order: RequestNumber,
         /// The gateways without a fault, one bit for each.
         gateways: u32,
     },
@@ -96,7 +96,7 @@ pub enum Fact {
     /// A publication that requires a standby was acknowledged with one copy.
     OneCopy {
         /// The request.
-        order: Order,
+        order: RequestNumber,
     },
     /// What `dunlin status` says at a node.
     Status {
@@ -125,7 +125,7 @@ pub enum Fact {
         /// Its position.
         position: Position,
         /// The publish request.
-        order: Order,
+        order: RequestNumber,
         /// The answer.
         claim: Claim,
     },
@@ -193,7 +193,7 @@ pub enum Fact {
     /// A publisher sends a request to a gateway.
     PublishRequested {
         /// The request.
-        order: Order,
+        order: RequestNumber,
         /// The gateway.
         gateway: u8,
         /// The channel.
@@ -201,12 +201,12 @@ pub enum Fact {
         /// Whether it checks, after the faults, that publishing works again.
         probe: bool,
         /// The request that it repeats with the same idempotency key.
-        repeats: Option<Order>,
+        repeats: Option<RequestNumber>,
     },
     /// A publisher has received an answer. If its gateway ends, it receives none.
     Answered {
         /// The request.
-        order: Order,
+        order: RequestNumber,
         /// The answer.
         answer: Answer,
     },
@@ -258,7 +258,7 @@ pub enum Fact {
         /// The position of the publication.
         position: Position,
         /// The publish request.
-        order: Order,
+        order: RequestNumber,
     },
     /// A client has received a gap.
     Gap {
@@ -277,7 +277,7 @@ pub enum Fact {
         /// The channel.
         channel: Channel,
         /// The publish request; `None`: the channel retains nothing.
-        order: Option<Order>,
+        order: Option<RequestNumber>,
     },
     /// A client has received the number of subscribers.
     Count {
@@ -419,7 +419,7 @@ pub enum Fact {
         /// The channel.
         channel: Channel,
         /// The publish request.
-        order: Order,
+        order: RequestNumber,
         /// Whether it is equal to the message that was published.
         is_intact: bool,
     },

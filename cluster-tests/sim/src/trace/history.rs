@@ -2,7 +2,7 @@
 
 use proto::position::Position;
 
-use super::{Channel, Connection, Order};
+use super::{Channel, Connection, RequestNumber};
 
 /// A fact about the history of one channel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -10,7 +10,7 @@ pub enum HistoryFact {
     /// The subscription that follows asks for earlier messages.
     Rewinds(Connection),
     /// A message of the page that follows.
-    Message(Position, Order),
+    Message(Position, RequestNumber),
     /// A gateway has received a page.
     Page(Page),
     /// An owner has cleared the messages up to this position.

@@ -12,7 +12,7 @@ use crate::clock::Moment;
 use crate::features::Feature;
 use crate::gateway::{self, Action, ClientInput, PublishRequest};
 use crate::rules::{History, Settings};
-use crate::trace::{Answer, Channel, Connection, Fact, Order};
+use crate::trace::{Answer, Channel, Connection, Fact, RequestNumber};
 use crate::workload::{CHANNELS, Move, Place, ROOMS};
 use crate::{payloads, workload};
 
@@ -340,7 +340,7 @@ impl World {
     }
 
     /// A publisher without a successful answer repeats its request at any gateway.
-    pub(super) fn publish_again(&mut self, first: Order) {
+    pub(super) fn publish_again(&mut self, first: RequestNumber) {
         let Some((channel, repeats)) = self.keyed.get_mut(&first) else {
             return;
         };
@@ -358,7 +358,13 @@ impl World {
         }
     }
 
-    fn publish_as(&mut self, order: Order, first: Order, channel: Channel, at: usize) {
+    fn publish_as(
+        &mut self,
+        order: RequestNumber,
+        first: RequestNumber,
+        channel: Channel,
+        at: usize,
+    ) {
         let accepted_at = self.slots[at].clock.wall(self.now);
         let key = &self.channels[usize::from(channel)];
         let content = match self.scenario.features.has(Feature::BytesAndTags)
@@ -376,7 +382,7 @@ impl World {
 
     /// A publisher receives an answer. After a success it does not repeat the request, but
     /// it may already have done so.
-    pub(super) fn answered(&mut self, order: Order, first: Order, answer: Answer) {
+    pub(super) fn answered(&mut self, order: RequestNumber, first: RequestNumber, answer: Answer) {
         if let Answer::Accepted(_) = answer {
             self.keyed.remove(&first);
         }

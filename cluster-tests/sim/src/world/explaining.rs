@@ -19,7 +19,7 @@ use super::{Program, World};
 use crate::clock::BEGINNING;
 use crate::coverage::Case;
 use crate::random::Random;
-use crate::trace::{Asked, Channel, Claim, Connection, Fact, Order, User};
+use crate::trace::{Asked, Channel, Claim, Connection, Fact, RequestNumber, User};
 use crate::{client, workload};
 
 /// Distinguishes its random numbers from those of events.
@@ -141,7 +141,7 @@ impl World {
         }
     }
 
-    fn draw_publication(&self, random: &mut Random) -> Option<(Channel, Position, Order)> {
+    fn draw_publication(&self, random: &mut Random) -> Option<(Channel, Position, RequestNumber)> {
         let entries = &self.trace.entries;
         let before = &entries[..random.index(entries.len() + 1)];
         let (channel, plain, order) = before.iter().rev().find_map(|entry| match entry.fact {

@@ -20,7 +20,7 @@ use crate::features::Feature;
 use crate::invariants::served_during_fault::SERVED_WITHIN;
 use crate::rules::Ack;
 use crate::scenario::SHARDS_MAX;
-use crate::trace::{Channel, Fact, Order, Process};
+use crate::trace::{Channel, Fact, Process, RequestNumber};
 
 /// How long the cluster may take to work around a fault.
 const ADAPTS_WITHIN: Duration = Duration::from_secs(20);
@@ -95,7 +95,7 @@ impl World {
     }
 
     /// Records whether a request that a gateway takes now has to be served.
-    pub(super) fn require_service(&mut self, order: Order, gateway: u8, channel: Channel) {
+    pub(super) fn require_service(&mut self, order: RequestNumber, gateway: u8, channel: Channel) {
         if !self.is_healthy(Process::Gateway(gateway)) {
             return;
         }

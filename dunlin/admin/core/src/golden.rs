@@ -33,7 +33,7 @@ fn vitals_keep_their_form() {
 #[test]
 fn notices_and_orders_keep_their_form() {
     check::<messages::Notice>(include_str!("../golden/notice.jsonl"));
-    check::<messages::Order>(include_str!("../golden/order.jsonl"));
+    check::<messages::AdminMessage>(include_str!("../golden/order.jsonl"));
     check::<apps_core::FromGateway>(include_str!("../golden/apps.jsonl"));
     check::<proto::load::Announcement>(include_str!("../golden/load.jsonl"));
 }

@@ -13,7 +13,7 @@ use futures_util::{StreamExt, stream};
 use gateway::core::access::check_payload;
 use gateway::core::protocol::centrifuge::convert::client_info;
 use gateway::core::protocol::pusher::event::event_name;
-use gateway::core::uplink::{Action, Order};
+use gateway::core::uplink::{Action, OwnerRequest};
 use proto::app::App;
 use proto::channel::{Alphabet, ChannelKey, ChannelKind, ChannelName};
 use proto::content::Content;
@@ -237,7 +237,7 @@ impl<'a> Owners<'a> {
     pub(crate) fn order(
         &self,
         TestEvent { key, event, data }: TestEvent,
-    ) -> Result<Order, Refusal> {
+    ) -> Result<OwnerRequest, Refusal> {
         let app = self
             .app
             .as_ref()
@@ -259,7 +259,7 @@ impl<'a> Owners<'a> {
             .map_err(|invalid| (400, format!("event {}", invalid.message)))?;
         check_payload(app.payload_bytes_max, data.len()).map_err(|rule| (400, rule.to_string()))?;
         let action = Action::Publish(Content::new(event, &*surrogates::literal(&data)));
-        Ok(Order::unchecked(key, action, UnixTime::now()))
+        Ok(OwnerRequest::unchecked(key, action, UnixTime::now()))
     }
 
     pub(crate) async fn publish(&self, event: TestEvent) -> Reply {

@@ -13,7 +13,7 @@ use clap::Args;
 use dunlin_config::app_argument::AppArgument;
 use dunlin_config::exit::{Exit, Failure};
 use gateway::core::leaving::Pace;
-use gateway::core::uplink::Order;
+use gateway::core::uplink::OwnerRequest;
 use gateway::{Limits, OutboxLimits, Publisher};
 use hdrhistogram::Histogram;
 use hyper::StatusCode;
@@ -228,7 +228,7 @@ impl Transport {
             }
             Self::Bus { publisher, app } => {
                 let channel = channels.first().context("a channel")?;
-                let order = Order::unchecked(
+                let order = OwnerRequest::unchecked(
                     ChannelKey {
                         app: app.clone(),
                         channel: channel.clone(),

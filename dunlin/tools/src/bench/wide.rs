@@ -16,7 +16,7 @@ use gateway::core::discovery::{self, Discovery};
 use gateway::core::edge::{Edge, Effect, Input};
 use gateway::core::requests::batches;
 use gateway::core::step::{FollowId, Step};
-use gateway::core::uplink::{Order, Ticket};
+use gateway::core::uplink::{OwnerRequest, Ticket};
 use gateway::core::workers::WorkerId;
 use proto::channel::ChannelKey;
 use proto::codec;
@@ -354,7 +354,7 @@ impl Follower {
         let due = (now_ns() - began) / 1_000 * u64::from(rate) / 1_000_000;
         while *published < due {
             *published += 1;
-            let order = Order::unchecked(
+            let order = OwnerRequest::unchecked(
                 self.key.clone(),
                 Action::Publish(Content::new(
                     "b",

@@ -12,7 +12,7 @@ use proto::shard::{Fence, ShardId};
 
 use crate::deliveries::Deliveries;
 use crate::step::{FollowId, Place};
-use crate::uplink::{Order, Ticket};
+use crate::uplink::{OwnerRequest, Ticket};
 use crate::workers::WorkerId;
 
 /// What the edge receives.
@@ -23,7 +23,7 @@ pub enum Input {
         /// Identifies the answer.
         ticket: Ticket,
         /// What to publish.
-        order: Order,
+        order: OwnerRequest,
     },
     /// A worker has its first subscriber of a channel.
     Follow {

@@ -10,7 +10,7 @@ use super::nodes::Nodes;
 use super::owners::Owners;
 use super::uplinks::Uplinks;
 use crate::prober::{self, Prober};
-use crate::uplink::{Answer, Order, Ticket};
+use crate::uplink::{Answer, OwnerRequest, Ticket};
 
 /// Set in the ticket of a probe, beside its number. Other tickets count from 1.
 const PROBE: u64 = 1 << 63;
@@ -63,7 +63,8 @@ impl Probing {
             match decision {
                 prober::Effect::Send(number, shard) => {
                     let ticket = Ticket(PROBE | number);
-                    let order = Order::command(probe::key().clone(), CommandKind::Probe(number));
+                    let order =
+                        OwnerRequest::command(probe::key().clone(), CommandKind::Probe(number));
                     let queued = uplinks.change(now, &owners[shard], effects, |uplink, _| {
                         uplink.push(now, ticket, order)
                     });

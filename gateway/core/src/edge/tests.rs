@@ -269,7 +269,7 @@ fn delivered(effects: &[Effect]) -> Vec<u64> {
 fn publish(ticket: u64) -> Input {
     Input::Publish {
         ticket: Ticket(ticket),
-        order: Order {
+        order: OwnerRequest {
             key: key("c"),
             action: Action::Publish(Content::new("e", "d")),
             accepted_at: UnixTime(0),

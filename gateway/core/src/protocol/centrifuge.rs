@@ -40,7 +40,7 @@ mod tests;
 
 pub(super) use broadcasts::ENCODERS;
 pub use form::Form;
-pub use orders::Order;
+pub use orders::ControlMessage;
 pub(super) use orders::ends_user;
 pub use refusal::Refusal;
 pub use requests::{publish_answer, publish_request};

@@ -24,7 +24,7 @@ use crate::output::Sent;
 use crate::protocol::{Farewell, Opaque, RequestId, Transport};
 use crate::revocations::Revocations;
 use crate::step::Step;
-use crate::uplink::Order;
+use crate::uplink::OwnerRequest;
 use crate::work::Work;
 use crate::workers::{ConnectionIndex, WorkerId};
 
@@ -116,7 +116,7 @@ pub enum Effect {
     Resume(ConnectionIndex),
     /// Send an order for a client. The driver sets `accepted_at`. If the edge has no
     /// room, it returns [`Input::NotPublished`].
-    Publish(Publisher, Order),
+    Publish(Publisher, OwnerRequest),
     /// Ask the shell of the client's protocol, and return [`Input::Answer`].
     Lookup(Lookup),
     /// Ask the owner for a page, after the worker's news for the edge, and return [`Input::Rewound`].

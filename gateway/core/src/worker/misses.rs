@@ -9,7 +9,7 @@ use proto::message::CommandKind;
 
 use super::clients::Clients;
 use super::{Effect, Publisher};
-use crate::uplink::Order;
+use crate::uplink::OwnerRequest;
 use crate::workers::ConnectionIndex;
 
 #[derive(Debug, Default)]
@@ -44,7 +44,7 @@ impl CacheMisses {
                 event: None,
                 request: None,
             };
-            let order = Order::command(key.clone(), CommandKind::CacheMiss);
+            let order = OwnerRequest::command(key.clone(), CommandKind::CacheMiss);
             clients.effects.push(Effect::Publish(publisher, order));
         }
     }

@@ -15,7 +15,7 @@ use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use gateway_core::protocol::centrifuge::api::{self, Batch, Call, Invalid, Line, Message};
-use gateway_core::protocol::centrifuge::{Order, Refusal};
+use gateway_core::protocol::centrifuge::{ControlMessage, Refusal};
 use proto::app::App;
 use proto::app::centrifuge::Settings;
 use proto::error::ErrorCode;
@@ -370,7 +370,7 @@ impl Api {
         mut order: Message,
         position: Option<Position>,
     ) -> Result<Bytes, Refusal> {
-        order.content = position.into_iter().fold(order.content, Order::at);
+        order.content = position.into_iter().fold(order.content, ControlMessage::at);
         let mut results = owners::publish(self.context(), Party::Backend, [order], None).await;
         results.remove(0).map(|_| "{}".into())
     }

@@ -9,7 +9,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderValue, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use gateway_core::protocol::centrifuge::Order;
+use gateway_core::protocol::centrifuge::ControlMessage;
 use gateway_core::protocol::centrifuge::api::Message;
 use hmac::Mac;
 use hyper::body::Body as _;
@@ -333,7 +333,7 @@ async fn forward(shell: &Shell, app: &App, head: &Parts, body: Body) -> Result<(
     })?;
     let message = Message {
         authorization,
-        content: Order::Commands(request.data).content(),
+        content: ControlMessage::Commands(request.data).content(),
         idempotency_key: String::new(),
     };
     let published = owners::publish(context, Party::Clients, vec![message], None)

@@ -29,7 +29,7 @@ impl Relayed for WatchMessage {
     }
 }
 
-impl Relayed for Order {
+impl Relayed for AdminMessage {
     fn changes_state(&self) -> bool {
         true
     }
@@ -158,7 +158,7 @@ pub enum Report {
 /// A message that only nodes may send.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Order {
+pub enum AdminMessage {
     /// A part of the catalog of apps, for gateways.
     Apps(Page),
     /// One gateway has to do something, and to answer with [`Report::Done`].
@@ -227,7 +227,7 @@ mod tests {
     #[test]
     fn the_form_of_an_order_is_fixed() {
         let gateway = "g1".parse().unwrap();
-        let order = Order::Do {
+        let order = AdminMessage::Do {
             id: 7,
             gateway,
             task: Task::Drain,

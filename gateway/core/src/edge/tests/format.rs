@@ -43,7 +43,7 @@ fn a_wide_publish_is_refused_until_format_2() {
     let (mut bench, ticket) = (Bench::new(), Ticket(1));
     let publish = || Input::Publish {
         ticket,
-        order: Order::command(wide(), CommandKind::CacheMiss),
+        order: OwnerRequest::command(wide(), CommandKind::CacheMiss),
     };
     assert_eq!(
         bench.tell(0, publish()),

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::uplink::Action;
-use crate::uplink::{Accepted, Order};
+use crate::uplink::{Accepted, OwnerRequest};
 use proto::content::Content;
 
 impl Bench {
@@ -23,7 +23,7 @@ impl Bench {
     }
 
     fn publish(&mut self, at: u64, ticket: u64) -> &[Effect] {
-        let order = Order {
+        let order = OwnerRequest {
             key: key("c"),
             action: Action::Publish(Content::new("e", "d")),
             accepted_at: UnixTime(0),

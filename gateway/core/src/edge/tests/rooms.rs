@@ -270,7 +270,7 @@ fn a_gateway_admits_its_share_of_the_transient_events() {
             version: None,
         };
         let content = Content::new("client-typing", "").with_publisher(Publisher::default());
-        let order = Order {
+        let order = OwnerRequest {
             key: key(ROOM),
             action: Action::Publish(content.with_keeping(keeping)),
             accepted_at: UnixTime(0),

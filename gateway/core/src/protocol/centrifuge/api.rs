@@ -15,7 +15,7 @@ use super::backend_json::{FLAT, Name, REQUEST, normalize};
 use super::codes::error;
 use super::messages::{ChannelRequest, HistoryRequest, nullable};
 use super::orders::Target;
-use super::{Order, Refusal, Terms, convert, refusal};
+use super::{ControlMessage, Refusal, Terms, convert, refusal};
 use crate::access::{self, Bound, check_lowered};
 use crate::access::{Authorization, Caller, CountMembers, Manage, ReadHistory, ReadMembers};
 
@@ -385,7 +385,7 @@ fn order(method: &str, body: &str, caller: Caller<'_>) -> Result<Call, Invalid> 
                 .transpose()?;
             let (authorization, content) = (
                 caller.require::<Manage>(&user)?.into(),
-                Order::Api(method, body).content(),
+                ControlMessage::Api(method, body).content(),
             );
             let order = Message {
                 authorization,

@@ -24,7 +24,7 @@ const POSITION: &str = "position";
 
 /// A message for sessions.
 #[derive(Debug)]
-pub enum Order<'a> {
+pub enum ControlMessage<'a> {
     /// A method of the server API, and the JSON of its request.
     Api(&'a str, &'a str),
     /// Framed commands of the client.
@@ -68,7 +68,7 @@ pub(in crate::protocol) fn ends_user(order: &Content) -> Option<CloseReason> {
     })
 }
 
-impl Order<'_> {
+impl ControlMessage<'_> {
     /// Adds the position at which a subscription begins or ends.
     pub fn at(order: Content, position: Position) -> Content {
         order.with_tags([(POSITION.into(), position.to_string().into())].into())

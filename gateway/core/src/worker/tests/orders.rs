@@ -6,7 +6,7 @@ use proto::channel::ChannelName;
 use super::*;
 use crate::protocol::Opaque;
 use crate::protocol::centrifuge::questions::{Answer, Found};
-use crate::protocol::centrifuge::{self, Form, Order};
+use crate::protocol::centrifuge::{self, ControlMessage, Form};
 use crate::token;
 
 /// When the order arrives.
@@ -48,8 +48,10 @@ impl Bench {
     }
 
     fn order_subscription(&mut self) {
-        let order = Order::Api("subscribe", r#"{"user":"ann","channel":"room"}"#).content();
-        let publication = Publication::of_owner(Offset(1), Body::Message(Order::at(order, at(0))));
+        let order =
+            ControlMessage::Api("subscribe", r#"{"user":"ann","channel":"room"}"#).content();
+        let publication =
+            Publication::of_owner(Offset(1), Body::Message(ControlMessage::at(order, at(0))));
         let deliver = Step::Deliver {
             workers: Workers::only(WorkerId(0)),
             epoch: Epoch(1),

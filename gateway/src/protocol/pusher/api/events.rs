@@ -9,7 +9,7 @@ use proto::time::UnixTime;
 
 use crate::context::Context;
 use crate::core::access::{Caller, Denial, Proof, PublishQuestion};
-use crate::core::uplink::Order;
+use crate::core::uplink::OwnerRequest;
 use crate::core::{access, idempotency};
 use crate::problem::Problem;
 use crate::protocol::pusher::event::{Event, Item};
@@ -29,7 +29,7 @@ pub(crate) async fn orders(
     context: &Context,
     caller: Caller<'_>,
     event: &Event,
-) -> Result<Vec<Order>, Problem> {
+) -> Result<Vec<OwnerRequest>, Problem> {
     let mut orders = Vec::with_capacity(event.channels.len());
     for channel in &event.channels {
         let (authorization, data) = match caller.decide::<access::Publish>(channel) {
@@ -68,7 +68,7 @@ pub(crate) async fn orders(
 /// Adds the idempotency keys to the orders of one event. `at`: its place in a batch, where it has its own
 /// key, or one that is derived from the key of the request.
 pub(super) fn add_keys(
-    orders: &mut [Order],
+    orders: &mut [OwnerRequest],
     Item { event, key }: &Item,
     at: Option<usize>,
     request: Option<RequestKey<'_>>,

@@ -8,7 +8,7 @@ use proto::id::NodeId;
 use proto::time::UnixTime;
 
 use super::{Entry, EventDetails, Journal, PASSED_ON_FOR};
-use crate::wire::messages::Order;
+use crate::wire::messages::AdminMessage;
 
 /// Nodes usually notice an event within this time of each other, in microseconds.
 const SPREAD_US: u64 = 250_000;
@@ -44,12 +44,12 @@ impl Absence {
         started: UnixTime,
         by: &NodeId,
         from: &NodeId,
-    ) -> Option<Order> {
+    ) -> Option<AdminMessage> {
         if now.since(self.asked_at).as_secs() < *PAUSES_S.get(self.requests)? {
             return None;
         }
         (self.requests, self.asked_at) = (self.requests + 1, now);
-        Some(Order::Recall {
+        Some(AdminMessage::Recall {
             by: by.clone(),
             from: from.clone(),
             after: std::mem::replace(&mut self.after, started),
@@ -61,7 +61,7 @@ impl Absence {
 }
 
 impl Journal {
-    /// The answer to [`Order::Recall`]. A node that reads fences also gets all recent failures.
+    /// The answer to [`AdminMessage::Recall`]. A node that reads fences also gets all recent failures.
     pub fn recall(
         &self,
         absence: Range<UnixTime>,
@@ -203,7 +203,7 @@ mod tests {
         let (started, name) = (UnixTime(10_000_000), "n".parse().unwrap());
         let requests = (10..60).filter_map(|second| {
             match absence.request(UnixTime(second * 1_000_000), started, &name, &name)? {
-                Order::Recall { after, before, .. } => Some((second, before.0 - after.0)),
+                AdminMessage::Recall { after, before, .. } => Some((second, before.0 - after.0)),
                 _ => None,
             }
         });
