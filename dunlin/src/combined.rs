@@ -120,7 +120,7 @@ impl<C: AppsConfig> CombinedServer<'_, C> {
         };
         let inspector = Arc::new(started.gateway.inspector.clone());
         let mut admin = host.admin(self.role, status, readiness(serves.clone()), inspector);
-        admin.errands.set_configuration(config);
+        admin.admin_requests.set_configuration(config);
         if let Some(directory) = directory {
             admin.offer_content_token(directory);
         }

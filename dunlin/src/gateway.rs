@@ -88,7 +88,7 @@ async fn serve(
     let ready = readiness(bus, started.gateway.ready.clone(), shutdown);
     let inspector = Arc::new(started.gateway.inspector.clone());
     let mut admin = host.admin(Role::Gateway, status, ready, inspector);
-    admin.errands.set_configuration(&config);
+    admin.admin_requests.set_configuration(&config);
     admin.leave = Some(leave);
     started
         .attach(&mut admin, &config.clients, admin_shutdown.clone())

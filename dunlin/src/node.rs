@@ -110,7 +110,7 @@ async fn serve(
         ..host.admin(Role::Node, status, ready, Arc::new(member.clone()))
     };
     admin.offer_content_token(&config.data);
-    admin.errands.set_configuration(&config);
+    admin.admin_requests.set_configuration(&config);
     let parts = Parts {
         node: Some(prepared.part(config.name.clone())),
         gateway: None,

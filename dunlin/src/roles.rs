@@ -107,7 +107,7 @@ impl<'a> Host<'a> {
             relay: self.relay.clone(),
             journal: watch::Sender::default(),
             watcher: Arc::default(),
-            errands: Arc::default(),
+            admin_requests: Arc::default(),
             roster: Arc::default(),
             leave: None,
             tenants: None,

@@ -12,11 +12,11 @@ use std::time::Duration;
 
 use admin_core::actions::plans::{Action, Preview};
 use admin_core::console::Evidence;
+use admin_core::wire::admin_request::AdminRequest;
+use admin_core::wire::admin_request::Inquiry;
 use admin_core::wire::api::Error;
 use admin_core::wire::api::plan::Plan;
 use admin_core::wire::entry::{Entry, EventDetails};
-use admin_core::wire::errand::Errand;
-use admin_core::wire::errand::Inquiry;
 use admin_core::wire::messages::AdminMessage;
 use apps_core::edit::{Refusal, Settings};
 use axum::extract::{FromRequest, FromRequestParts, Request};
@@ -33,7 +33,7 @@ use super::inspect::answer;
 use super::parameters::Call;
 use super::router::EarlyResponse;
 use super::{Admin, Role};
-use crate::errands;
+use crate::admin_requests;
 
 /// A request for a change.
 pub(super) struct Change {
@@ -198,14 +198,14 @@ async fn preview(admin: &Admin, action: &Action) -> Result<Preview, String> {
                 key.app.clone(),
                 key.channel.user().unwrap_or_default().into(),
             );
-            let all = errands::peers(admin, Question::Gateways)
+            let all = admin_requests::peers(admin, Question::Gateways)
                 .await
                 .unwrap_or_default();
-            let (found, _) = errands::ask_all::<Evidence>(
+            let (found, _) = admin_requests::ask_all::<Evidence>(
                 admin,
                 all,
-                Errand::Inquiry(Inquiry::Clients(user, None)),
-                errands::QUICK,
+                AdminRequest::Inquiry(Inquiry::Clients(user, None)),
+                admin_requests::QUICK,
             )
             .await;
             let connections = found

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use admin_core::console::bundle::{self, Description, FOLDER};
 use admin_core::routes;
-use admin_core::wire::errand::Errand;
+use admin_core::wire::admin_request::AdminRequest;
 use apps_core::edit::Refusal;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
@@ -17,7 +17,7 @@ use serde_json::json;
 use tokio::task::spawn_blocking;
 
 use super::router::{EarlyResponse, Routes};
-use super::{Admin, apps, errands};
+use super::{Admin, admin_requests, apps};
 
 /// Maximum time for the replies of the other processes.
 const PATIENCE: Duration = Duration::from_secs(4);
@@ -27,18 +27,18 @@ pub(super) fn add_to(router: &mut Routes) {
 }
 
 async fn download(State(admin): State<Admin>) -> Result<Response, EarlyResponse> {
-    let Ok(_permit) = admin.errands.bundling.try_acquire() else {
+    let Ok(_permit) = admin.admin_requests.bundling.try_acquire() else {
         return Err((
             503,
             "this process is making another bundle; try again".into(),
         )
             .into());
     };
-    let (mut peers, mut incomplete) = (BTreeSet::from([errands::own(&admin)]), None);
+    let (mut peers, mut incomplete) = (BTreeSet::from([admin_requests::own(&admin)]), None);
     let replies = async {
         let (nodes, gateways) = tokio::join!(
-            errands::peers(&admin, Question::Nodes),
-            errands::peers(&admin, Question::Gateways)
+            admin_requests::peers(&admin, Question::Nodes),
+            admin_requests::peers(&admin, Question::Gateways)
         );
         // A bundle is needed most when the cluster does not work.
         for known in [nodes, gateways] {
@@ -47,7 +47,7 @@ async fn download(State(admin): State<Admin>) -> Result<Response, EarlyResponse>
                 Err((_, why)) => incomplete = Some(format!("not all processes are known: {why}")),
             }
         }
-        errands::ask_all(&admin, peers, Errand::Describe, PATIENCE).await
+        admin_requests::ask_all(&admin, peers, AdminRequest::Describe, PATIENCE).await
     };
     let (overview, (described, unanswered)) =
         tokio::join!(admin.with_view(bundle::overview), replies);
@@ -82,7 +82,7 @@ pub(super) async fn describe(admin: &Admin) -> Result<Description, Refusal> {
         let description = Description {
             process,
             conditions: proto_bus::conditions::current(),
-            configuration: json!(admin.errands.configuration.get()),
+            configuration: json!(admin.admin_requests.configuration.get()),
             apps: apps.iter().map(|app| json!(app)).collect(),
             metrics: admin
                 .exporter

@@ -1,14 +1,14 @@
 //! `/admin/channels` and `/admin/channel/…`: lists, members, histories and test events. Only
-//! gateways can query owners and publish, so each request becomes an errand for one of them.
+//! gateways can query owners and publish, so each request becomes an admin request for one of them.
 
 pub(super) mod owners;
 
 use admin_core::routes;
+use admin_core::wire::admin_request::AdminRequest;
+use admin_core::wire::admin_request::Inquiry;
 use admin_core::wire::api::channels::{
     ChannelList, History, HistorySearch, MemberList, Receipt, TestEvent,
 };
-use admin_core::wire::errand::Errand;
-use admin_core::wire::errand::Inquiry;
 use apps_core::edit::Refusal;
 use proto::channel::ChannelKey;
 use proto::content::EVENT_BYTES_MAX;
@@ -18,7 +18,7 @@ use serde::de::DeserializeOwned;
 
 use super::access::names_user;
 use super::actions::ChangeRequest;
-use super::errands::{QUICK, ask, ask_all, gateway_of, parse, peers};
+use super::admin_requests::{QUICK, ask, ask_all, gateway_of, parse, peers};
 use super::parameters::Call;
 use super::router::{EarlyResponse, Routes};
 use super::{Admin, NOT_A_NODE, Role};
@@ -38,14 +38,14 @@ async fn list(call: Call) -> Result<ChannelList, Refusal> {
         call.check_content("the list of Mastodon's timelines")?;
     }
     let hides_users = !call.may_read();
-    let errand = Errand::Channels {
+    let admin_request = AdminRequest::Channels {
         app: app.clone(),
         prefix: given.optional("prefix")?.unwrap_or_default(),
         after: given.optional("after")?,
         limit: given.limit()?,
         hides_users,
     };
-    let mut list: ChannelList = ask_for(&call.admin, &app, errand).await?;
+    let mut list: ChannelList = ask_for(&call.admin, &app, admin_request).await?;
     // A gateway of 0.3.0 leaves nothing out.
     let mut names = list.channels.iter().map(|listed| listed.name.as_str());
     if hides_users && names.any(|name| names_user(&app, name)) {
@@ -71,8 +71,8 @@ async fn count_subscribers(admin: &Admin, app: &AppId, list: &mut ChannelList) {
         app: app.clone(),
         channel: listed.name.clone(),
     });
-    let errand = Errand::Inquiry(Inquiry::Counts(keys.collect()));
-    let (counts, missing) = ask_all::<Vec<u32>>(admin, gateways, errand, QUICK).await;
+    let admin_request = AdminRequest::Inquiry(Inquiry::Counts(keys.collect()));
+    let (counts, missing) = ask_all::<Vec<u32>>(admin, gateways, admin_request, QUICK).await;
     for (at, listed) in list.channels.iter_mut().enumerate() {
         let at_gateways = counts.values().map(|counts| counts.get(at).copied());
         listed.subscribers = at_gateways
@@ -84,12 +84,12 @@ async fn count_subscribers(admin: &Admin, app: &AppId, list: &mut ChannelList) {
 async fn members(call: Call) -> Result<MemberList, Refusal> {
     call.check_content("the list of members")?;
     let given = call.query()?;
-    let errand = Errand::Members {
+    let admin_request = AdminRequest::Members {
         key: given.key()?,
         after: given.optional("after")?,
         limit: given.limit()?,
     };
-    ask_for(&call.admin, &given.required("app")?, errand).await
+    ask_for(&call.admin, &given.required("app")?, admin_request).await
 }
 
 async fn history(call: Call) -> Result<History, Refusal> {
@@ -110,7 +110,7 @@ async fn history(call: Call) -> Result<History, Refusal> {
     ask_for(
         &call.admin,
         &given.required("app")?,
-        Errand::History(search),
+        AdminRequest::History(search),
     )
     .await
 }
@@ -142,10 +142,10 @@ async fn publish(mut request: ChangeRequest) -> Result<Receipt, EarlyResponse> {
     }
     let app = event.key.app.clone();
     let gateway = gateway_of(admin, &app).await?;
-    ask(admin, &gateway, Errand::Check(event.clone())).await?;
+    ask(admin, &gateway, AdminRequest::Check(event.clone())).await?;
     step.check(event.plan())?;
     // The event names no channel, because a name can contain the id of a user.
-    match ask(admin, &gateway, Errand::Publish(event)).await {
+    match ask(admin, &gateway, AdminRequest::Publish(event)).await {
         Ok(receipt) => {
             request.record(format!("published a test event in app {app}"));
             Ok(parse(receipt)?)
@@ -167,7 +167,7 @@ async fn publish(mut request: ChangeRequest) -> Result<Receipt, EarlyResponse> {
 async fn ask_for<T: DeserializeOwned>(
     admin: &Admin,
     app: &AppId,
-    errand: Errand,
+    admin_request: AdminRequest,
 ) -> Result<T, Refusal> {
-    parse(ask(admin, &gateway_of(admin, app).await?, errand).await?)
+    parse(ask(admin, &gateway_of(admin, app).await?, admin_request).await?)
 }

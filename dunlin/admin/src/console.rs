@@ -10,10 +10,10 @@ use admin_core::console::subscribers::{ChannelPart, Subscribers};
 use admin_core::console::verdict::Case;
 use admin_core::console::{Cursor, Survey, prefixed_names};
 use admin_core::routes;
+use admin_core::wire::admin_request::Inquiry;
+use admin_core::wire::admin_request::Wanted;
+use admin_core::wire::admin_request::{AdminRequest, MissingPeer, Peer, PeerRole};
 use admin_core::wire::api::console::{Clients, Errors, Explanation, Trace, Unanswered, WITHIN_S};
-use admin_core::wire::errand::Inquiry;
-use admin_core::wire::errand::Wanted;
-use admin_core::wire::errand::{Errand, MissingPeer, Peer, PeerRole};
 use apps_core::edit::Refusal;
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
@@ -25,7 +25,7 @@ use proto::inspection::{Answer, Question};
 use proto::mastodon;
 use proto::time::UnixTime;
 
-use super::errands::{self, QUICK};
+use super::admin_requests::{self, QUICK};
 use super::inspect::answer;
 use super::parameters::{Call, Parameters};
 use super::router::{EarlyResponse, Routes};
@@ -99,15 +99,16 @@ async fn subscribers(call: Lookup) -> Result<Subscribers, Refusal> {
         let name = match answer(admin, Question::Channel { key: key.clone() }).await {
             Answer::Channel(info) => info.owner.id,
             Answer::NotOwner { owner } => owner.id,
-            other => return Err(errands::unanswered(other)),
+            other => return Err(admin_requests::unanswered(other)),
         };
         processes.insert(Peer {
             role: PeerRole::Node,
             name: owner.insert(name.to_string()).clone(),
         });
     }
-    let errand = Errand::Inquiry(Inquiry::Channel(key));
-    let (parts, missing) = errands::ask_all::<ChannelPart>(admin, processes, errand, QUICK).await;
+    let admin_request = AdminRequest::Inquiry(Inquiry::Channel(key));
+    let (parts, missing) =
+        admin_requests::ask_all::<ChannelPart>(admin, processes, admin_request, QUICK).await;
     let parts = parts.into_iter().map(|(peer, part)| (peer.name, part));
     let mut all = Subscribers::of(owner.as_deref(), parts.collect(), unanswered(missing));
     if !call.may_read {
@@ -184,7 +185,7 @@ async fn trace(call: Lookup) -> Result<Trace, Refusal> {
         return Ok(Survey::default().into_trace(cursor, now));
     }
     let mut processes = call.gateways(&subject).await?;
-    processes.extend(errands::peers(&call.admin, Question::Nodes).await?);
+    processes.extend(admin_requests::peers(&call.admin, Question::Nodes).await?);
     let Cursor { trace, number, .. } = cursor;
     let inquiry = Inquiry::Trace(Poll {
         trace,
@@ -230,7 +231,7 @@ async fn explain(call: Lookup) -> Result<Explanation, Refusal> {
     let survey = call.clients(&subject, Some(key.clone())).await?;
     let journal = admin.with_view(|seen| seen.journal.to_vec()).await;
     let now = UnixTime::now().millis();
-    let has_crashed = admin.errands.sources.may_have_lost(&key);
+    let has_crashed = admin.admin_requests.sources.may_have_lost(&key);
     Ok(Case {
         now,
         subject,
@@ -247,9 +248,9 @@ async fn explain(call: Lookup) -> Result<Explanation, Refusal> {
 }
 
 async fn locate(admin: &Admin, key: &ChannelKey, wanted: Wanted) -> Result<Located, Refusal> {
-    let gateway = errands::gateway_of(admin, &key.app).await?;
-    let errand = Errand::Inquiry(Inquiry::Locate(key.clone(), wanted));
-    errands::parse(errands::ask(admin, &gateway, errand).await?)
+    let gateway = admin_requests::gateway_of(admin, &key.app).await?;
+    let admin_request = AdminRequest::Inquiry(Inquiry::Locate(key.clone(), wanted));
+    admin_requests::parse(admin_requests::ask(admin, &gateway, admin_request).await?)
 }
 
 /// Searches the channels to which a backend publishes if it has the wrong prefix. They only add advice,
@@ -315,10 +316,14 @@ impl Lookup {
         };
         let admin = &self.admin;
         let refusal = match admin.role {
-            Role::Node => errands::gateway_of(admin, &app).await.err(),
-            _ => errands::ask(admin, &errands::own(admin), Errand::Serves(app))
-                .await
-                .err(),
+            Role::Node => admin_requests::gateway_of(admin, &app).await.err(),
+            _ => admin_requests::ask(
+                admin,
+                &admin_requests::own(admin),
+                AdminRequest::Serves(app),
+            )
+            .await
+            .err(),
         };
         refusal
             .filter(|(status, _)| *status == 404)
@@ -346,7 +351,7 @@ impl Lookup {
                 .into());
             }
         }
-        errands::peers(&self.admin, Question::Gateways).await
+        admin_requests::peers(&self.admin, Question::Gateways).await
     }
 
     async fn clients(
@@ -395,8 +400,13 @@ impl Lookup {
     }
 
     async fn survey(&self, processes: BTreeSet<Peer>, inquiry: Inquiry) -> Survey {
-        let (replies, missing) =
-            errands::ask_all(&self.admin, processes, Errand::Inquiry(inquiry), QUICK).await;
+        let (replies, missing) = admin_requests::ask_all(
+            &self.admin,
+            processes,
+            AdminRequest::Inquiry(inquiry),
+            QUICK,
+        )
+        .await;
         let mut survey = Survey::default();
         for (peer, evidence) in replies {
             survey.add(peer.name, evidence, self.may_read);

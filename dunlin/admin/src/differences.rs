@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use admin_core::console::differences::{Digests, causes, without_app};
 use admin_core::status::seen::leads;
-use admin_core::wire::errand::{Errand, Reply};
+use admin_core::wire::admin_request::{AdminRequest, Reply};
 use proto::format::Format;
 use proto::id::NodeId;
 use proto::inspection::Question;
@@ -15,7 +15,7 @@ use proto_bus::conditions::{self, of_gateways::APPS_DIFFER, of_processes::NAMESP
 use serde_json::json;
 
 use super::Admin;
-use super::errands::{self, GatewayHandles, QUICK};
+use super::admin_requests::{self, GatewayHandles, QUICK};
 
 /// With the grace of the condition, a difference is named within 40 s.
 const PERIOD: Duration = Duration::from_secs(10);
@@ -31,7 +31,7 @@ pub(super) async fn watch(admin: Admin, me: NodeId, view: node::View) {
             (view.snapshot.borrow().members.iter()).any(|node| node.name == me && leads(node));
         let is_asking = is_leader && admin.format() >= Format::Three;
         let gateways = match is_asking {
-            true => errands::peers(&admin, Question::Gateways)
+            true => admin_requests::peers(&admin, Question::Gateways)
                 .await
                 .unwrap_or_default(),
             false => Default::default(),
@@ -42,9 +42,10 @@ pub(super) async fn watch(admin: Admin, me: NodeId, view: node::View) {
             continue;
         }
         let ask = async |by_app| {
-            let errand = Errand::Digests { salt, by_app };
+            let admin_request = AdminRequest::Digests { salt, by_app };
             let (answered, _) =
-                errands::ask_all::<Digests>(&admin, gateways.clone(), errand, QUICK).await;
+                admin_requests::ask_all::<Digests>(&admin, gateways.clone(), admin_request, QUICK)
+                    .await;
             BTreeMap::from_iter(
                 answered
                     .into_iter()

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use admin_core::actions::plans::{self, Action};
 use admin_core::routes;
+use admin_core::wire::admin_request::AdminRequest;
 use admin_core::wire::api::console::{Disconnected, Unanswered};
-use admin_core::wire::errand::Errand;
 use admin_core::wire::messages::{AdminMessage, Report, Task};
 use apps_core::edit::Refusal;
 use proto::channel::{ChannelKey, ChannelName};
@@ -17,7 +17,7 @@ use proto::subject::Address;
 use super::actions::{Change, ChangeBody};
 use super::router::{EarlyResponse, Routes};
 use super::{Admin, NOT_A_NODE, Role};
-use crate::errands;
+use crate::admin_requests;
 use admin_core::wire::api::process::Draining;
 
 /// Maximum time for a gateway's answer; longer than a publish can take.
@@ -75,15 +75,20 @@ async fn disconnect(change: Change) -> Result<Disconnected, EarlyResponse> {
 
 /// Closes the connections that an operator sees for a user, at each gateway that answers.
 pub(super) async fn close_connections(admin: &Admin, user: &ChannelKey) -> Disconnected {
-    let errand = Errand::Disconnect(
+    let admin_request = AdminRequest::Disconnect(
         user.app.clone(),
         user.channel.user().unwrap_or_default().into(),
     );
-    let gateways = errands::peers(admin, Question::Gateways)
+    let gateways = admin_requests::peers(admin, Question::Gateways)
         .await
         .unwrap_or_default();
-    let (closed, missing) =
-        errands::ask_all::<Option<u64>>(admin, gateways, errand, errands::QUICK).await;
+    let (closed, missing) = admin_requests::ask_all::<Option<u64>>(
+        admin,
+        gateways,
+        admin_request,
+        admin_requests::QUICK,
+    )
+    .await;
     let unanswered = missing.into_iter().map(|missing| Unanswered {
         name: missing.peer.name,
         why: missing.why,

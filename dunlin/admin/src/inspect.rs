@@ -19,7 +19,7 @@ use proto::shard::{MapUpdate, ShardId};
 use serde::Deserialize;
 
 use super::Admin;
-use super::errands::unanswered;
+use super::admin_requests::unanswered;
 use super::parameters::Call;
 use super::router::{EarlyResponse, Routes};
 

@@ -50,6 +50,8 @@ mod access;
     reason = "shell: records the time of an action"
 )]
 mod actions;
+#[expect(clippy::disallowed_methods, reason = "shell: a task for each request")]
+mod admin_requests;
 #[expect(clippy::disallowed_methods, reason = "shell: creates random keys")]
 mod apps;
 mod bundle;
@@ -66,8 +68,6 @@ mod dashboard;
     reason = "shell: asks gateways at intervals"
 )]
 mod differences;
-#[expect(clippy::disallowed_methods, reason = "shell: a task for each errand")]
-mod errands;
 #[expect(clippy::disallowed_methods, reason = "shell: gives orders random ids")]
 mod gateways;
 mod inspect;
@@ -198,7 +198,7 @@ pub struct Admin {
     pub relay: Relay,
     pub journal: watch::Sender<Journal>,
     pub watcher: Arc<Watcher>,
-    pub errands: Arc<errands::Errands>,
+    pub admin_requests: Arc<admin_requests::AdminRequests>,
     pub roster: Arc<Mutex<Roster>>,
     /// Receives a message when the gateway should disconnect its clients and stop. `None`
     /// if this process is not a gateway of a cluster.
@@ -216,7 +216,7 @@ impl Admin {
     #[expect(clippy::disallowed_methods, reason = "shell: starts a task")]
     pub async fn run(self, listener: TcpListener, parts: Parts, shutdown: watch::Receiver<bool>) {
         let address = listener.local_addr().map(|address| address.to_string());
-        self.errands.sources.set(&parts);
+        self.admin_requests.sources.set(&parts);
         if let Some(node) = &parts.node {
             self.exporter.node.get_or_init(|| Arc::clone(&node.metrics));
         }

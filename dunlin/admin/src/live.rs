@@ -24,7 +24,7 @@ use proto::inspection::{Answer, Question};
 use proto::time::{Timestamp, UnixTime};
 
 use super::Admin;
-use super::errands::unanswered;
+use super::admin_requests::unanswered;
 use super::inspect::{answer, channel_key};
 use super::parameters::Call;
 use super::router::{EarlyResponse, Routes};

@@ -152,7 +152,7 @@ pub(super) async fn run(admin: Admin, parts: Parts, address: String) {
                         reporter.report(now).await;
                     }
                 }
-                WatchMessage::Inquiry(_, request) => crate::errands::receive_inquiry(&reporter.admin, request),
+                WatchMessage::Inquiry(_, request) => crate::admin_requests::receive_inquiry(&reporter.admin, request),
                 WatchMessage::Load(announcement) => if let Some(part) = &reporter.parts.gateway {
                     part.admission.receive_load(&announcement.load);
                 },
@@ -166,7 +166,7 @@ pub(super) async fn run(admin: Admin, parts: Parts, address: String) {
                 },
             },
             order = orders.next() => match order {
-                AdminMessage::Errand(request) => super::errands::receive(&reporter.admin, request),
+                AdminMessage::AdminRequest(request) => super::admin_requests::receive(&reporter.admin, request),
                 AdminMessage::Apps(page) => reporter.send_to_follower(Mail::Page(page)),
                 order => {
                     if matches!(order, AdminMessage::Recall { after, before, .. } if after != before) {
@@ -250,7 +250,7 @@ impl Reporter {
             vitals
                 .timings
                 .retain(|(_, timing)| timing.arrivals + timing.sweeps > 0);
-            let mut outcomes = self.admin.errands.outcomes();
+            let mut outcomes = self.admin.admin_requests.outcomes();
             outcomes.add(now, part.metrics.outcomes.take(), |app| match app {
                 None => reading.clients,
                 // Other gateways may serve the app.
@@ -304,12 +304,12 @@ impl Reporter {
             });
         let is_failing = self
             .admin
-            .errands
+            .admin_requests
             .outcomes()
             .since_failure(now)
             .is_some_and(|since| since < FAILING);
         let conditions = conditions::current();
-        let has_crashed = &self.admin.errands.sources.has_crashed;
+        let has_crashed = &self.admin.admin_requests.sources.has_crashed;
         has_crashed.fetch_or(reports_crash(&conditions), Ordering::Relaxed);
         let lasting = conditions
             .iter()
@@ -342,7 +342,7 @@ impl Reporter {
             vitals.conditions = conditions::current();
             vitals.not_ready = (self.admin.ready)().err();
             vitals.is_full = !part.admission.has_room();
-            let outcomes = self.admin.errands.outcomes();
+            let outcomes = self.admin.admin_requests.outcomes();
             vitals.failed = outcomes.number(&[Verdict::Failed]);
             vitals.refused = outcomes.number(&[Verdict::Limited, Verdict::Refused]);
             (vitals.requests, vitals.callers) = (outcomes.rows(), outcomes.callers(now));

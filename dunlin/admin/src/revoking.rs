@@ -1,9 +1,9 @@
 //! `/admin/users/revoke`: revokes the tokens of a user, or blocks it. Only gateways can send commands
-//! to owners, so the request becomes an errand for one of them.
+//! to owners, so the request becomes an admin request for one of them.
 
 use admin_core::routes;
+use admin_core::wire::admin_request::{AdminRequest, Reply};
 use admin_core::wire::api::revoking::{Restrictions, Revoked, UserChange};
-use admin_core::wire::errand::{Errand, Reply};
 use apps_core::edit::{Refusal, Settings};
 use proto::channel::{ChannelKey, ChannelName};
 use proto::id::AppId;
@@ -12,7 +12,7 @@ use proto::time::UnixTime;
 use serde_json::json;
 
 use super::actions::ChangeRequest;
-use super::errands::{self, GatewayHandles, ask, gateway_of};
+use super::admin_requests::{self, GatewayHandles, ask, gateway_of};
 use super::gateways::close_connections;
 use super::parameters::Call;
 use super::router::{EarlyResponse, Routes};
@@ -31,11 +31,16 @@ async fn revoke(mut request: ChangeRequest) -> Result<Revoked, EarlyResponse> {
     let change = parse(&request.call, std::mem::take(&mut request.body))?;
     let (admin, app, verb) = (&request.call.admin, change.user.app.clone(), change.verb());
     let gateway = gateway_of(admin, &app).await?;
-    let checked = ask(admin, &gateway, Errand::CheckRevocation(change.clone())).await?;
+    let checked = ask(
+        admin,
+        &gateway,
+        AdminRequest::CheckRevocation(change.clone()),
+    )
+    .await?;
     step.check(change.plan(checked == true))?;
     let blocked = change.is_block().then(|| change.user.clone());
-    let reply = ask(admin, &gateway, Errand::Revoke(change)).await;
-    let mut done = reply.and_then(errands::parse::<Revoked>);
+    let reply = ask(admin, &gateway, AdminRequest::Revoke(change)).await;
+    let mut done = reply.and_then(admin_requests::parse::<Revoked>);
     // An operator also reaches the members with this id, which a revocation state may not concern.
     if let (Some(user), Ok(done)) = (blocked, &mut done) {
         let closed = close_connections(admin, &user).await;

@@ -168,7 +168,7 @@ pub(crate) fn admin(ready: Result<(), String>) -> Admin {
         relay: Relay::new(Arc::new(MemoryBus::default()), node().id),
         journal: watch::Sender::default(),
         watcher: Arc::default(),
-        errands: Arc::default(),
+        admin_requests: Arc::default(),
         roster: Arc::default(),
         leave: None,
         tenants: None,

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use admin_core::routes;
+use admin_core::wire::admin_request::AdminRequest;
 use admin_core::wire::api::usage::{APPS_PER_PAGE, AppAccess, AppRange, AppUsage, Usage};
-use admin_core::wire::errand::Errand;
 use apps_core::edit::Refusal;
 use dunlin_apps::Listing;
 use proto::inspection::Question;
 use serde_json::json;
 
-use super::errands::{self, GatewayHandles, QUICK};
+use super::admin_requests::{self, GatewayHandles, QUICK};
 use super::parameters::Call;
 use super::router::Routes;
 use super::{Admin, Role, apps};
@@ -29,14 +29,19 @@ async fn show(call: Call) -> Result<Usage, Refusal> {
 }
 
 pub(super) async fn of_cluster(admin: &Admin, range: AppRange) -> Result<Usage, Refusal> {
-    let gateways = errands::peers(admin, Question::Gateways).await?;
+    let gateways = admin_requests::peers(admin, Question::Gateways).await?;
     // Stored apps are listed even if no gateway replies.
     let stored = (admin.role == Role::Node)
         .then(|| apps::listing(admin))
         .flatten();
     let stored = page(&stored.unwrap_or_default(), &range);
-    let (reported, unanswered) =
-        errands::ask_all::<Vec<AppUsage>>(admin, gateways, Errand::Usage(range), QUICK).await;
+    let (reported, unanswered) = admin_requests::ask_all::<Vec<AppUsage>>(
+        admin,
+        gateways,
+        AdminRequest::Usage(range),
+        QUICK,
+    )
+    .await;
     Ok(Usage::sum(
         reported.into_values().flatten().chain(stored),
         unanswered,
@@ -66,7 +71,7 @@ pub(super) fn at_gateway(
         let connections = gateway.admission.connections_of(&id);
         app.measure(
             connections.into(),
-            admin.errands.outcomes().last_minute(&id),
+            admin.admin_requests.outcomes().last_minute(&id),
         );
     }
     apps

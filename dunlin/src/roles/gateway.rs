@@ -165,7 +165,7 @@ impl RunningGateway {
         shutdown: watch::Receiver<bool>,
     ) -> Result<(), Failure> {
         admin.gateway_format = Some(self.gateway.format.clone());
-        admin.errands.set_gateway(&self.part);
+        admin.admin_requests.set_gateway(&self.part);
         admin.apps = Some(self.listed.clone());
         let (port, mastodon) = (self.gateway.address.port(), self.part.mastodon.as_deref());
         admin.export(clients, port, mastodon, shutdown).await

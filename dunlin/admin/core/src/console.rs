@@ -5,7 +5,7 @@
 //!               ◀─ Evidence ── nodes: webhooks of a trace
 //! ```
 //!
-//! An inquiry is an [errand](crate::wire::errand) that only reads, so a gateway may send it too. No owner
+//! An inquiry is an [admin request](crate::wire::admin_request) that only reads, so a gateway may send it too. No owner
 //! knows closed connections, or in which presence channels a user is. So all gateways are asked about
 //! a user, and each answer names those that have not replied.
 

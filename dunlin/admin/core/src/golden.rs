@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 
 use crate::console::{self, bundle};
 use crate::wire::api::{channels, usage};
-use crate::wire::{entry, errand, messages, vitals};
+use crate::wire::{admin_request, entry, messages, vitals};
 
 /// Checks that each line is read, and written again unchanged.
 fn check<T: Serialize + DeserializeOwned>(lines: &str) {
@@ -39,9 +39,9 @@ fn notices_and_orders_keep_their_form() {
 }
 
 #[test]
-fn errands_keep_their_form() {
-    check::<errand::Errand>(include_str!("../golden/errand.jsonl"));
-    check::<errand::Fragment>(include_str!("../golden/fragment.jsonl"));
+fn admin_requests_keep_their_form() {
+    check::<admin_request::AdminRequest>(include_str!("../golden/errand.jsonl"));
+    check::<admin_request::Fragment>(include_str!("../golden/fragment.jsonl"));
     check::<proto::console::Event>(include_str!("../golden/client-event.jsonl"));
     check::<console::Evidence>(include_str!("../golden/evidence.jsonl"));
     check::<console::search::Located>(include_str!("../golden/located.jsonl"));

@@ -1,7 +1,7 @@
 //! What is sent or stored.
 
+pub mod admin_request;
 pub mod api;
 pub mod entry;
-pub mod errand;
 pub mod messages;
 pub mod vitals;

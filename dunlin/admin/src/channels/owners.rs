@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin_core::wire::admin_request::{Reply, not_understood};
 use admin_core::wire::api::channels::{
     ChannelList, History, HistorySearch, ListCursor, ListedChannel, ListedMember, MemberList,
     TestEvent,
 };
-use admin_core::wire::errand::{Reply, not_understood};
 use apps_core::edit::Refusal;
 use futures_util::{StreamExt, stream};
 use gateway::core::access::check_payload;
@@ -30,7 +30,7 @@ use serde_json::json;
 
 use crate::Admin;
 use crate::access::names_user;
-use crate::errands::{GatewayHandles, unanswered};
+use crate::admin_requests::{GatewayHandles, unanswered};
 use crate::inspect::answer;
 use admin_core::wire::api::channels::Receipt;
 

@@ -10,8 +10,8 @@ use admin_core::console::subscribers::ChannelPart;
 use admin_core::console::{
     Evidence, ROWS_MAX, SAMPLE_MAX, UNIDENTIFIED_MAX, prefixed_names, survives_crash,
 };
-use admin_core::wire::errand::Inquiry;
-use admin_core::wire::errand::{Reply, not_understood};
+use admin_core::wire::admin_request::Inquiry;
+use admin_core::wire::admin_request::{Reply, not_understood};
 use apps_core::edit::Refusal;
 use gateway::Recorder;
 use gateway::core::worker::{Selection, Subscribers};
@@ -25,8 +25,8 @@ use proto::time::UnixTime;
 use proto_bus::conditions::{self, of_nodes};
 use serde_json::json;
 
+use crate::admin_requests::GatewayHandles;
 use crate::channels::owners::Owners;
-use crate::errands::GatewayHandles;
 use crate::inspect::answer;
 use crate::reporter::Parts;
 use crate::{Admin, Role, revoking};
@@ -100,7 +100,7 @@ pub(crate) async fn reply(
     gateway: Result<&GatewayHandles, Refusal>,
     inquiry: Inquiry,
 ) -> Reply {
-    let sources = &admin.errands.sources;
+    let sources = &admin.admin_requests.sources;
     let evidence = match inquiry {
         Inquiry::Clients(subject, only) => Evidence {
             restrictions: match (&subject, gateway) {
@@ -246,7 +246,7 @@ async fn channel(
     gateway: Option<&GatewayHandles>,
     key: ChannelKey,
 ) -> Result<ChannelPart, Refusal> {
-    let (sources, mut part) = (&admin.errands.sources, ChannelPart::default());
+    let (sources, mut part) = (&admin.admin_requests.sources, ChannelPart::default());
     if let Some((_, namespaces)) = sources.node.get() {
         part.owner_rules = rules::at_owner(namespaces, &key, admin.role != Role::Node);
     }

@@ -16,7 +16,7 @@ use crate::stats::board::Board;
 use crate::status::overview::Overview;
 use crate::status::seen::ClusterView;
 use crate::text::escape;
-use crate::wire::errand::{MissingPeer, Peer};
+use crate::wire::admin_request::{MissingPeer, Peer};
 
 /// The folder that has all files.
 pub const FOLDER: &str = "dunlin-support";

@@ -12,7 +12,7 @@ use proto::position::{Offset, Position};
 use serde::{Deserialize, Serialize};
 
 use super::{PUBLISHING_MS, SKEW_MS};
-use crate::wire::errand::Wanted;
+use crate::wire::admin_request::Wanted;
 
 /// Gateways set the times of messages, so a later message can have an earlier time, by this much.
 const DISORDER_MS: u64 = SKEW_MS + PUBLISHING_MS;

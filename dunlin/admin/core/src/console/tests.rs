@@ -11,10 +11,10 @@ use proto::time::UnixTime;
 use super::search::{Located, Search, Target};
 use super::verdict::Case;
 use super::*;
+use crate::wire::admin_request::Wanted;
 use crate::wire::api::console::Verdict::{self, *};
 use crate::wire::api::console::{Event, Kind, Operation, Subscription};
 use crate::wire::entry::{Entry, EventDetails};
-use crate::wire::errand::Wanted;
 
 mod advice;
 

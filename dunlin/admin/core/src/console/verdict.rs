@@ -17,9 +17,9 @@ use proto::position::Position;
 use super::search::{Located, Target};
 use super::{Evidence, Survey};
 use crate::text::words::{counted, length};
+use crate::wire::admin_request::Wanted;
 use crate::wire::api::console::{Event, Explanation, Kind, Operation, Publication, Verdict};
 use crate::wire::entry::Entry;
-use crate::wire::errand::Wanted;
 
 mod advice;
 mod caveats;

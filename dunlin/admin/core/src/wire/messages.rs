@@ -41,7 +41,7 @@ impl Relayed for Report {
     }
 }
 
-impl Relayed for crate::wire::errand::Fragment {
+impl Relayed for crate::wire::admin_request::Fragment {
     fn changes_state(&self) -> bool {
         false
     }
@@ -57,7 +57,7 @@ pub enum WatchMessage {
     },
     Load(proto::load::Announcement),
     /// From a gateway, after any text. Version 0.1.0 would take an object for a `Watch`.
-    Inquiry(String, crate::wire::errand::Request),
+    Inquiry(String, crate::wire::admin_request::Request),
     Watch(Watch),
 }
 
@@ -168,7 +168,8 @@ pub enum AdminMessage {
         task: Task,
     },
     /// Some processes have to do something, and to reply with its result.
-    Errand(crate::wire::errand::Request),
+    #[serde(rename = "errand")]
+    AdminRequest(crate::wire::admin_request::Request),
     /// An operator has acted. All processes record it.
     Record(Entry),
     /// A node has started, and asks another one for the events of its absence.

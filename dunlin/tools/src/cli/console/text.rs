@@ -3,10 +3,10 @@
 use std::fmt::Write as _;
 
 use admin_core::text::words::length;
+use admin_core::wire::admin_request::MissingPeer;
 use admin_core::wire::api::console::{Connection, Event, Subscription, Unanswered};
 use admin_core::wire::api::inspect::rfc3339;
 use admin_core::wire::api::revoking::{MEMBERS_CAN_RETURN, Restrictions};
-use admin_core::wire::errand::MissingPeer;
 use proto::time::UnixTime;
 use serde::Serialize;
 use serde_json::{Value, json};

@@ -8,8 +8,8 @@ use proto::console::{Subject, TOKEN_NOT_RENEWED};
 use super::{Case, Evidence, Finding, RECENT_MS, cause};
 use crate::console::search::{Located, Target};
 use crate::text::words::{counted, length};
+use crate::wire::admin_request::Wanted;
 use crate::wire::api::console::{Event, Kind, Verdict};
-use crate::wire::errand::Wanted;
 
 /// Most events of other clients and of backends.
 const OTHERS_MAX: usize = 16;

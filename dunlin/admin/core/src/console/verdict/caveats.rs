@@ -5,9 +5,9 @@ use proto::console::Subject;
 use super::{Case, Finding, cause};
 use crate::console::search::{Located, is_for_members};
 use crate::text::words::length;
+use crate::wire::admin_request::Wanted;
 use crate::wire::api::console::{Kind, Verdict};
 use crate::wire::entry::Entry;
-use crate::wire::errand::Wanted;
 
 /// For how long after the restart of a gateway its clients may still be away.
 const RETURNING_MS: u64 = 60_000;

@@ -11,9 +11,9 @@ use crate::console::{DEAD_NAMED_MS, SKEW_MS};
 use crate::events::journal::{ENTRIES_MAX, NOTICED_MAX};
 use crate::events::outages::UPDATE_MS;
 use crate::text::words::{length, list};
+use crate::wire::admin_request::Wanted;
 use crate::wire::api::console::{Kind, Verdict};
 use crate::wire::entry::{Entry, EventDetails, GatewayEvent};
-use crate::wire::errand::Wanted;
 
 /// For how long each process knows that a gateway has ended.
 const JOURNAL_MS: u64 = 60 * 60_000;

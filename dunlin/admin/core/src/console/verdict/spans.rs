@@ -10,9 +10,9 @@ use super::{Case, Evidence, Finding, Outcome, RECENT_MS, cause};
 use crate::console::search::Target;
 use crate::console::{PUBLISHING_MS, SKEW_MS};
 use crate::text::words::length;
+use crate::wire::admin_request::Wanted;
 use crate::wire::api::console::{Connection, Event, Kind, Subscription, Verdict};
 use crate::wire::api::inspect::rfc3339;
-use crate::wire::errand::Wanted;
 
 /// A present or past subscription to the channel.
 pub(super) struct Span<'a> {

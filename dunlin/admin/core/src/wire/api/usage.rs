@@ -11,7 +11,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::wire::errand::MissingPeer;
+use crate::wire::admin_request::MissingPeer;
 use crate::wire::vitals::Requests;
 
 /// Most apps of a page.

@@ -1,4 +1,4 @@
-//! Sends and performs [errands](admin_core::wire::errand). A process with a gateway performs its own, and
+//! Sends and performs [admin requests](admin_core::wire::admin_request). A process with a gateway performs its own, and
 //! a node asks over the bus.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use admin_core::stats::outcomes::Outcomes;
-use admin_core::wire::errand::{
-    Errand, Fragment, MissingPeer, Peer, PeerRole, Replies, Reply, Request, not_understood,
+use admin_core::wire::admin_request::{
+    AdminRequest, Fragment, MissingPeer, Peer, PeerRole, Replies, Reply, Request, not_understood,
 };
 use admin_core::wire::messages::AdminMessage;
 use apps_core::edit::Refusal;
@@ -29,15 +29,15 @@ use super::inspect::answer;
 use super::reporter::GatewayPart;
 use super::{Admin, Role, bundle, differences, revoking, usage};
 
-/// Maximum time for an errand that needs no other process.
+/// Maximum time for an admin request that needs no other process.
 pub(super) const QUICK: Duration = Duration::from_secs(2);
-/// Maximum time for an errand that needs owners; longer than a publish can take.
+/// Maximum time for an admin request that needs owners; longer than a publish can take.
 const SLOW: Duration = Duration::from_secs(7);
-/// Most errands that a process performs at once. It refuses further ones.
+/// Most admin requests that a process performs at once. It refuses further ones.
 const RUNNING_MAX: usize = 32;
 
-/// What a process needs for its errands.
-pub struct Errands {
+/// What a process needs for its admin requests.
+pub struct AdminRequests {
     pub(super) configuration: OnceLock<Value>,
     gateway: OnceLock<GatewayHandles>,
     pub(super) sources: Sources,
@@ -70,7 +70,7 @@ impl GatewayHandles {
     }
 }
 
-impl Default for Errands {
+impl Default for AdminRequests {
     fn default() -> Self {
         Self {
             configuration: OnceLock::new(),
@@ -83,7 +83,7 @@ impl Default for Errands {
     }
 }
 
-impl Errands {
+impl AdminRequests {
     /// Keeps the settings for support bundles. They must mask their secrets when they are serialised.
     pub fn set_configuration(&self, config: &impl Serialize) {
         let settings = serde_json::to_value(config);
@@ -92,7 +92,7 @@ impl Errands {
             .set(settings.unwrap_or_else(|error| json!({ "error": error.to_string() })));
     }
 
-    /// Lets the process perform the errands of a gateway.
+    /// Lets the process perform the admin requests of a gateway.
     pub fn set_gateway(&self, part: &GatewayPart) {
         let _ = self.gateway.set(GatewayHandles {
             inspector: part.inspector.clone(),
@@ -172,7 +172,7 @@ pub(super) async fn gateway_of(admin: &Admin, app: &AppId) -> Result<Peer, Refus
     }
     let gateways = peers(admin, Question::Gateways).await?;
     let mut worst = None;
-    for (peer, reply) in send(admin, gateways, Errand::Serves(app.clone()), QUICK).await {
+    for (peer, reply) in send(admin, gateways, AdminRequest::Serves(app.clone()), QUICK).await {
         match reply {
             Ok(_) => return Ok(peer),
             // The app is unknown only if no gateway is silent.
@@ -182,27 +182,33 @@ pub(super) async fn gateway_of(admin: &Admin, app: &AppId) -> Result<Peer, Refus
     Err(worst.unwrap_or_else(|| (503, "this needs a gateway, and none is running".into())))
 }
 
-/// Lets one process perform an errand.
-pub(super) async fn ask(admin: &Admin, peer: &Peer, errand: Errand) -> Reply {
+/// Lets one process perform an admin request.
+pub(super) async fn ask(admin: &Admin, peer: &Peer, admin_request: AdminRequest) -> Reply {
     if *peer == own(admin) {
-        return perform(admin, errand).await;
+        return perform(admin, admin_request).await;
     }
-    let mut replies = send(admin, [peer.clone()].into(), errand, SLOW + QUICK / 2).await;
+    let mut replies = send(
+        admin,
+        [peer.clone()].into(),
+        admin_request,
+        SLOW + QUICK / 2,
+    )
+    .await;
     let reply = replies.remove(peer).expect("each process has a reply");
     reply.map_err(|refusal| with_name(peer, refusal))
 }
 
-/// Lets several processes perform an errand. Each of them is in one of the two results.
+/// Lets several processes perform an admin request. Each of them is in one of the two results.
 pub(super) async fn ask_all<T: DeserializeOwned>(
     admin: &Admin,
     mut peers: BTreeSet<Peer>,
-    errand: Errand,
+    admin_request: AdminRequest,
     time_limit: Duration,
 ) -> (BTreeMap<Peer, T>, Vec<MissingPeer>) {
     let me = peers.take(&own(admin));
-    let mut replies = send(admin, peers, errand.clone(), time_limit).await;
+    let mut replies = send(admin, peers, admin_request.clone(), time_limit).await;
     if let Some(me) = me {
-        replies.insert(me, perform(admin, errand).await);
+        replies.insert(me, perform(admin, admin_request).await);
     }
     let (mut answered, mut missing) = (BTreeMap::new(), Vec::new());
     for (peer, reply) in replies {
@@ -225,10 +231,10 @@ fn with_name(gateway: &Peer, (status, why): Refusal) -> Refusal {
 async fn send(
     admin: &Admin,
     to: BTreeSet<Peer>,
-    errand: Errand,
+    admin_request: AdminRequest,
     time_limit: Duration,
 ) -> BTreeMap<Peer, Reply> {
-    let may_ask = admin.role == Role::Node || matches!(errand, Errand::Inquiry(_));
+    let may_ask = admin.role == Role::Node || matches!(admin_request, AdminRequest::Inquiry(_));
     if to.is_empty() || !may_ask || !admin.relay.is_connected() {
         let why = match may_ask {
             true => "not asked, because this process has lost NATS",
@@ -239,11 +245,11 @@ async fn send(
             .map(|peer| (peer, Err((503, why.into()))))
             .collect();
     }
-    let is_one_enough = matches!(errand, Errand::Serves(_));
+    let is_one_enough = matches!(admin_request, AdminRequest::Serves(_));
     let request = Request {
         id: proto::random::number(),
         to,
-        errand,
+        admin_request,
     };
     let mut replies = Replies::to(&request);
     let collect = async {
@@ -251,7 +257,7 @@ async fn send(
         match admin.role {
             Role::Node => admin
                 .relay
-                .send(Address::Orders, &AdminMessage::Errand(request)),
+                .send(Address::Orders, &AdminMessage::AdminRequest(request)),
             _ => admin.relay.send(Address::Watch, &("inquiry", request)),
         }
         while !(replies.are_complete() || is_one_enough && replies.have_success()) {
@@ -267,7 +273,7 @@ pub(super) fn receive(admin: &Admin, request: Request) {
     let (admin, me) = (admin.clone(), own(admin));
     if request.to.contains(&me) {
         tokio::spawn(async move {
-            let reply = perform(&admin, request.errand).await;
+            let reply = perform(&admin, request.admin_request).await;
             for fragment in Fragment::all(request.id, &me, &reply, admin.relay.bus.payload_limit())
             {
                 admin.relay.send(Address::Vitals, &fragment);
@@ -278,13 +284,13 @@ pub(super) fn receive(admin: &Admin, request: Request) {
 
 /// Replies to a gateway's request, which must not change anything.
 pub(super) fn receive_inquiry(admin: &Admin, request: Request) {
-    if matches!(request.errand, Errand::Inquiry(_)) {
+    if matches!(request.admin_request, AdminRequest::Inquiry(_)) {
         receive(admin, request);
     }
 }
 
-async fn perform(admin: &Admin, errand: Errand) -> Reply {
-    let Ok(_permit) = admin.errands.running.try_acquire() else {
+async fn perform(admin: &Admin, admin_request: AdminRequest) -> Reply {
+    let Ok(_permit) = admin.admin_requests.running.try_acquire() else {
         return Err((
             503,
             "too many requests of operators are open; try again".into(),
@@ -292,37 +298,39 @@ async fn perform(admin: &Admin, errand: Errand) -> Reply {
     };
     let gateway = || {
         admin
-            .errands
+            .admin_requests
             .gateway
             .get()
             .ok_or((404, "this process has no gateway".to_owned()))
     };
     let owners = |app: &AppId| Owners::of(admin, gateway()?, app);
     let reply = async {
-        Ok(match errand {
-            Errand::Inquiry(inquiry) => evidence::reply(admin, gateway(), inquiry).await?,
-            Errand::Disconnect(app, _) if matches!(owners(&app), Err((404, _))) => Value::Null,
-            Errand::Disconnect(app, user) => {
+        Ok(match admin_request {
+            AdminRequest::Inquiry(inquiry) => evidence::reply(admin, gateway(), inquiry).await?,
+            AdminRequest::Disconnect(app, _) if matches!(owners(&app), Err((404, _))) => {
+                Value::Null
+            }
+            AdminRequest::Disconnect(app, user) => {
                 let closed = admin
-                    .errands
+                    .admin_requests
                     .sources
                     .recorder()?
                     .disconnect(&Subject::User(app, user))
                     .await;
                 json!(closed.ok_or((503, "the gateway is shutting down".to_owned()))?)
             }
-            Errand::CheckRevocation(change) => {
+            AdminRequest::CheckRevocation(change) => {
                 revoking::check(gateway()?, &change)?;
                 revoking::members_are_users(gateway()?, &change.user.app).into()
             }
-            Errand::Revoke(change) => revoking::perform(gateway()?, change).await?,
-            Errand::Digests { salt, by_app } => {
+            AdminRequest::Revoke(change) => revoking::perform(gateway()?, change).await?,
+            AdminRequest::Digests { salt, by_app } => {
                 differences::at_gateway(gateway()?, salt, by_app).await?
             }
-            Errand::Describe => json!(bundle::describe(admin).await?),
-            Errand::Usage(range) => json!(usage::at_gateway(admin, gateway()?, &range)),
-            Errand::Serves(app) => owners(&app).map(|_| Value::Null)?,
-            Errand::Channels {
+            AdminRequest::Describe => json!(bundle::describe(admin).await?),
+            AdminRequest::Usage(range) => json!(usage::at_gateway(admin, gateway()?, &range)),
+            AdminRequest::Serves(app) => owners(&app).map(|_| Value::Null)?,
+            AdminRequest::Channels {
                 app,
                 prefix,
                 after,
@@ -333,12 +341,14 @@ async fn perform(admin: &Admin, errand: Errand) -> Reply {
                     .channels(&prefix, after, limit, hides_users)
                     .await?
             ),
-            Errand::Members { key, after, limit } => {
+            AdminRequest::Members { key, after, limit } => {
                 json!(owners(&key.app)?.members(key, after, limit).await?)
             }
-            Errand::History(search) => json!(owners(&search.key.app)?.history(search).await?),
-            Errand::Check(event) => owners(&event.key.app)?.order(event).map(|_| Value::Null)?,
-            Errand::Publish(event) => owners(&event.key.app)?.publish(event).await?,
+            AdminRequest::History(search) => json!(owners(&search.key.app)?.history(search).await?),
+            AdminRequest::Check(event) => {
+                owners(&event.key.app)?.order(event).map(|_| Value::Null)?
+            }
+            AdminRequest::Publish(event) => owners(&event.key.app)?.publish(event).await?,
         })
     };
     let late = |_| Err((503, "an owner did not answer in time".into()));

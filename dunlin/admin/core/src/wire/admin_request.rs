@@ -1,4 +1,4 @@
-//! Errands: what a node asks other processes to do for an operator, and their replies.
+//! Admin requests: what a node asks other processes to do for an operator, and their replies.
 //!
 //! ```text
 //!   node ── admin.orders: Request ──▶ one gateway, all gateways, or all processes
@@ -32,7 +32,7 @@ const REPLY_BYTES_MAX: usize = 32 * 1_024 * 1_024;
 /// What a process is asked to do.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Errand {
+pub enum AdminRequest {
     /// Succeeds at a gateway that is ready and serves this app.
     Serves(AppId),
     Channels {
@@ -72,7 +72,7 @@ pub enum Errand {
     Describe,
 }
 
-/// The result of an errand.
+/// The result of an admin request.
 pub type Reply = Result<Value, Refusal>;
 
 /// A process. A node and a gateway can have the same name.
@@ -111,19 +111,21 @@ pub struct MissingPeer {
     pub why: String,
 }
 
-/// An errand on the bus.
+/// An admin request on the bus.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Request {
     pub id: u64,
     pub to: BTreeSet<Peer>,
-    pub errand: Errand,
+    #[serde(rename = "errand")]
+    pub admin_request: AdminRequest,
 }
 
 /// A part of the JSON of a [`Reply`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fragment {
     /// [`Request::id`].
-    errand: u64,
+    #[serde(rename = "errand")]
+    admin_request: u64,
     from: Peer,
     /// Bytes of the reply before this part.
     start: usize,
@@ -133,17 +135,17 @@ pub struct Fragment {
 
 impl Fragment {
     /// The messages for a reply, in order.
-    pub fn all(errand: u64, from: &Peer, reply: &Reply, limit: PayloadLimit) -> Vec<Self> {
+    pub fn all(admin_request: u64, from: &Peer, reply: &Reply, limit: PayloadLimit) -> Vec<Self> {
         let whole = serde_json::json!(reply).to_string();
         if whole.len() > REPLY_BYTES_MAX {
             let why = format!("its reply exceeds {} MiB", REPLY_BYTES_MAX >> 20);
-            return Self::all(errand, from, &Err((503, why)), limit);
+            return Self::all(admin_request, from, &Err((503, why)), limit);
         }
         let (mut all, mut start) = (Vec::new(), 0);
         while start < whole.len() {
             let end = whole.floor_char_boundary(start + limit.share(FRAGMENT_BYTES));
             all.push(Self {
-                errand,
+                admin_request,
                 from: from.clone(),
                 start,
                 is_last: end == whole.len(),
@@ -177,7 +179,7 @@ impl Replies {
     /// Ignores fragments for other requests, and from processes that were not asked.
     pub fn receive(&mut self, fragment: Fragment) {
         let text = self.pending.get_mut(&fragment.from);
-        let Some(text) = text.filter(|_| fragment.errand == self.id) else {
+        let Some(text) = text.filter(|_| fragment.admin_request == self.id) else {
             return;
         };
         let reply = if fragment.start != text.len() || text.len() > REPLY_BYTES_MAX {
@@ -260,7 +262,7 @@ mod tests {
         let mut replies = Replies::to(&Request {
             id: 7,
             to: [peer.clone()].into(),
-            errand: Errand::Describe,
+            admin_request: AdminRequest::Describe,
         });
         let sent = Value::from("\"€".repeat(100_000));
         let mut fragments = Fragment::all(7, &peer, &Ok(sent.clone()), PayloadLimit::default());
@@ -281,6 +283,8 @@ mod tests {
         let why = |edit| after(edit).unwrap_err();
         assert!(why(|all| drop(all.remove(1))).contains("lost a part"));
         assert!(why(|all| drop(all.pop())).starts_with("no reply"));
-        assert!(why(|all| all.iter_mut().for_each(|one| one.errand = 8)).starts_with("no reply"));
+        assert!(
+            why(|all| all.iter_mut().for_each(|one| one.admin_request = 8)).starts_with("no reply")
+        );
     }
 }
