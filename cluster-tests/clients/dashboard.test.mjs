@@ -18,7 +18,7 @@ const MARKUP = `<img src=x onerror=alert(1)>"'\u202e`;
 const SPELLED = MARKUP.replace("\u202e", "\\u202e");
 /** The time over which the use of CPU is measured. */
 const MEASURED_MS = 20_000;
-/** The warm-up of that measurement. Processes send vitals for some seconds after the last viewer, and no metric counts them. */
+/** The warm-up of that measurement. Processes send stats for some seconds after the last viewer, and no metric counts them. */
 const WARM_UP_MS = 12_000;
 /** The pace of the load: the time between two publications. */
 const PACE_MS = 50;

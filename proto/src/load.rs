@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::id::GatewayId;
 
 /// A load on the bus, as JSON. It is written only in format 2: in format 1, every object on the
-/// subject is a request for vitals.
+/// subject is a request for stats.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Announcement {
     /// The load of the sender.

@@ -123,7 +123,7 @@ impl Echo {
     }
 }
 
-/// What the probes of one gateway show. Part of its vitals.
+/// What the probes of one gateway show. Part of its stats.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Evidence {

@@ -23,10 +23,10 @@ pub enum Address {
     Map,
     /// Publications that go to all gateways.
     Shared,
-    /// Requests for vitals, from processes with an open dashboard to all processes.
+    /// Requests for stats, from processes with an open dashboard to all processes.
     Watch,
-    /// Vitals and results of orders, to the processes that have requested them.
-    Vitals,
+    /// Stats and results of orders, to the processes that have requested them.
+    Stats,
     /// Orders of operators, and events, from nodes to all processes.
     Orders,
 }
@@ -67,7 +67,7 @@ impl fmt::Display for Subject {
             Address::Map => f.write_str("map"),
             Address::Shared => f.write_str("shared"),
             Address::Watch => f.write_str("admin.watch"),
-            Address::Vitals => f.write_str("admin.vitals"),
+            Address::Stats => f.write_str("admin.vitals"),
             Address::Orders => f.write_str("admin.orders"),
         }
     }
@@ -90,7 +90,7 @@ impl FromStr for Subject {
             ["map"] => Address::Map,
             ["shared"] => Address::Shared,
             ["admin", "watch"] => Address::Watch,
-            ["admin", "vitals"] => Address::Vitals,
+            ["admin", "vitals"] => Address::Stats,
             ["admin", "orders"] => Address::Orders,
             _ => return Err(InvalidSubject::Unknown(text.into())),
         };

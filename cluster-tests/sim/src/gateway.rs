@@ -8,7 +8,7 @@ mod queries;
 mod recorder;
 mod revoking;
 mod serving;
-mod vitals;
+mod stats;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -188,30 +188,28 @@ impl Gateway {
     }
 
     /// What it reports to status.
-    pub fn vitals(&self, now: Timestamp) -> Option<Report> {
+    pub fn stats(&self, now: Timestamp) -> Option<Report> {
         let Stage::Serving(serving) = &self.stage else {
             return None;
         };
-        let mut vitals = serving
-            .vitals
-            .report(now, serving.edge.channels_behind(now));
+        let mut stats = serving.stats.report(now, serving.edge.channels_behind(now));
         for (key, reason) in serving
             .workers
             .iter()
             .flat_map(|worker| &worker.resume_gaps)
         {
             let kind = GapKind::of(serving.edge.rules(), key, *reason, true);
-            vitals::count_gap(&mut vitals.last_hour, kind, true);
+            stats::count_gap(&mut stats.last_hour, kind, true);
         }
         if self.mistake == Some(Mistake::FailuresHidden) {
-            (vitals.conditions, vitals.probes) = (Vec::new(), None);
+            (stats.conditions, stats.probes) = (Vec::new(), None);
         }
-        Some(Report::Gateway(serving.me.id.clone(), vitals))
+        Some(Report::Gateway(serving.me.id.clone(), stats))
     }
 
     /// Whether its latest probes have all succeeded.
     pub fn passes_probes(&self, now: Timestamp) -> bool {
-        matches!(self.vitals(now), Some(Report::Gateway(_, vitals)) if vitals.probes.is_some() && vitals.conditions.is_empty())
+        matches!(self.stats(now), Some(Report::Gateway(_, stats)) if stats.probes.is_some() && stats.conditions.is_empty())
     }
 
     /// Whether it follows a channel.
@@ -272,7 +270,7 @@ impl Gateway {
                 for worker in workers.filter(|worker| worker.is_due(now)) {
                     out.woken.insert(worker.id);
                 }
-                serving.vitals.tick(now);
+                serving.stats.tick(now);
                 serving.tick_queries(now, trace, out);
                 self.handle(now, Input::Tick, out);
                 self.send_queries(now, trace, out);
@@ -554,7 +552,7 @@ impl Gateway {
                     serving.step(now, key, step, out);
                 }
                 Effect::ListExceeded(_) => {}
-                Effect::Probes(record) => serving.vitals.probes = record,
+                Effect::Probes(record) => serving.stats.probes = record,
                 // The simulation does not count deliveries.
                 Effect::Counts(..)
                 | Effect::LinkGap { .. }

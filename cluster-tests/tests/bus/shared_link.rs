@@ -287,7 +287,7 @@ async fn without_the_permission_each_gateway_gets_its_own_copy() -> Result<()> {
         (warnings > 0).then_some(warnings)
     });
     assert_eq!(warnings.await, 1);
-    // The dashboard has no vitals either, and does not guess. It expects them 5 s after a start.
+    // The dashboard has no stats either, and does not guess. It expects them 5 s after a start.
     eventually("the dashboard does not know what is slow", async || {
         let findings = get(&cluster.node("n1").admin, "/admin/findings").await;
         (findings.ok()?.json()["answers"][3]["state"] == "unknown").then_some(())

@@ -11,7 +11,7 @@ use proto_bus::{Bus, NatsBus};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-/// Longer than the time between two vitals.
+/// Longer than the time between two stats.
 const QUIET: Duration = Duration::from_millis(1_500);
 
 #[tokio::test]
@@ -44,7 +44,7 @@ async fn status_and_top_give_the_same_answers() -> Result<()> {
 }
 
 #[tokio::test]
-async fn vitals_are_sent_only_while_an_operator_looks() -> Result<()> {
+async fn stats_are_sent_only_while_an_operator_looks() -> Result<()> {
     let cluster = Cluster::start().await?;
     let admin = &cluster.node("n1").admin;
     let status = get(admin, "/admin/status").await?.json();
@@ -53,15 +53,15 @@ async fn vitals_are_sent_only_while_an_operator_looks() -> Result<()> {
         status["cluster_name"].as_str().expect("a name")
     );
     let bus = NatsBus::connect(crate::bus::nats::options(&cluster.nats.url())).await?;
-    let mut vitals = bus.subscribe(subject.parse()?).await?;
-    assert!(timeout(QUIET, vitals.next()).await.is_err());
+    let mut stats = bus.subscribe(subject.parse()?).await?;
+    assert!(timeout(QUIET, stats.next()).await.is_err());
     get(admin, "/admin/findings").await?;
     let mut count = 0;
     while count < 5 {
-        timeout(cluster_tests::PATIENCE, vitals.next()).await?;
+        timeout(cluster_tests::PATIENCE, stats.next()).await?;
         count += 1;
     }
-    while timeout(QUIET, vitals.next()).await.is_ok() {
+    while timeout(QUIET, stats.next()).await.is_ok() {
         count += 1;
         assert!(count < 100, "five processes stop sending within seconds");
     }

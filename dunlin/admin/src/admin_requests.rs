@@ -253,7 +253,7 @@ async fn send(
     };
     let mut replies = Replies::to(&request);
     let collect = async {
-        let mut fragments = admin.relay.subscribe(Address::Vitals).await;
+        let mut fragments = admin.relay.subscribe(Address::Stats).await;
         match admin.role {
             Role::Node => admin
                 .relay
@@ -276,7 +276,7 @@ pub(super) fn receive(admin: &Admin, request: Request) {
             let reply = perform(&admin, request.admin_request).await;
             for fragment in Fragment::all(request.id, &me, &reply, admin.relay.bus.payload_limit())
             {
-                admin.relay.send(Address::Vitals, &fragment);
+                admin.relay.send(Address::Stats, &fragment);
             }
         });
     }

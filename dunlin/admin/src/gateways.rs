@@ -117,7 +117,7 @@ fn user(body: &ChangeBody) -> Result<ChannelKey, String> {
 
 /// Sends an order, and waits until the gateway has confirmed it.
 async fn order(admin: &Admin, gateway: GatewayId, task: Task) -> Result<(), Refusal> {
-    let mut reports = admin.relay.subscribe(Address::Vitals).await;
+    let mut reports = admin.relay.subscribe(Address::Stats).await;
     let silent = format!(
         "gateway {gateway} has not confirmed the order; check its name, its version and its permissions at NATS"
     );

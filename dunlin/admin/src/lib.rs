@@ -106,7 +106,7 @@ mod upgrade;
 mod usage;
 #[expect(
     clippy::disallowed_methods,
-    reason = "shell: asks for vitals at intervals"
+    reason = "shell: asks for stats at intervals"
 )]
 mod watcher;
 
@@ -212,7 +212,7 @@ pub struct Admin {
 }
 
 impl Admin {
-    /// Serves, and reports the vitals of `parts`, until shutdown.
+    /// Serves, and reports the stats of `parts`, until shutdown.
     #[expect(clippy::disallowed_methods, reason = "shell: starts a task")]
     pub async fn run(self, listener: TcpListener, parts: Parts, shutdown: watch::Receiver<bool>) {
         let address = listener.local_addr().map(|address| address.to_string());

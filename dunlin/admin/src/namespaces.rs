@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use admin_core::wire::vitals::{KEYS_MAX, PendingSettings};
+use admin_core::wire::stats::{KEYS_MAX, PendingSettings};
 use proto::format::Format;
 use proto::namespace::Namespaces;
 use proto::payload::PayloadLimit;

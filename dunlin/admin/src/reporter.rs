@@ -1,4 +1,4 @@
-//! Measures this process once a second, sends its vitals while a dashboard asks for them, and
+//! Measures this process once a second, sends its stats while a dashboard asks for them, and
 //! carries out the orders of operators. Messages about apps share its subjects, and are passed on.
 
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use admin_core::wire::entry::Entry;
 use admin_core::wire::messages::{
     AdminMessage, Clients, GatewayNotice, Report, Task, WatchMessage,
 };
-use admin_core::wire::vitals::{APPS_MAX, BUSY_MAX, ClientProblems, MemoryVitals, Process};
+use admin_core::wire::stats::{APPS_MAX, BUSY_MAX, ClientProblems, MemoryStats, Process};
 use apps_core::FromGateway;
 use dunlin_apps::Mail;
 use dunlin_apps::announcer::Announcer;
@@ -241,13 +241,13 @@ impl Reporter {
             };
             self.gateway.measure(now, &totals);
             self.deliveries.measure(now, part.metrics.tallies.take());
-            let vitals = &mut self.gateway.vitals;
-            vitals.drains = reading.drains;
-            vitals.clients_max = Some(u32::try_from(reading.clients_max).unwrap_or(u32::MAX));
-            vitals.waiting_bytes = reading.waiting_bytes;
-            vitals.gap_in = reading.gaps.latest;
-            vitals.timings = part.metrics.tracer.exchange(self.demand.channels(now));
-            vitals
+            let stats = &mut self.gateway.stats;
+            stats.drains = reading.drains;
+            stats.clients_max = Some(u32::try_from(reading.clients_max).unwrap_or(u32::MAX));
+            stats.waiting_bytes = reading.waiting_bytes;
+            stats.gap_in = reading.gaps.latest;
+            stats.timings = part.metrics.tracer.exchange(self.demand.channels(now));
+            stats
                 .timings
                 .retain(|(_, timing)| timing.arrivals + timing.sweeps > 0);
             let mut outcomes = self.admin.admin_requests.outcomes();
@@ -283,7 +283,7 @@ impl Reporter {
                 let (delay, pace) = part.drain;
                 // Clients can still arrive during the delay.
                 let drain = delay + pace.takes(reading.clients.max(1) as usize);
-                let problems = self.gateway.vitals.last_hour.without_unknown_epochs();
+                let problems = self.gateway.stats.last_hour.without_unknown_epochs();
                 GatewayNotice {
                     gateway: GatewayRef {
                         id: part.name.clone(),
@@ -297,7 +297,7 @@ impl Reporter {
                         plain: reading.plain as u32,
                         losses: problems.losses(),
                         resets: problems.gaps_reset,
-                        resume_gaps: self.gateway.vitals.last_hour.resume_gaps(),
+                        resume_gaps: self.gateway.stats.last_hour.resume_gaps(),
                         leave_within_s: stops.then_some(drain.as_secs() as u32),
                     },
                 }
@@ -330,24 +330,24 @@ impl Reporter {
         self.process.pending = (self.admin.format() < Format::Three)
             .then(|| namespaces::pending(&self.parts, &self.namespaces));
         if let Some(part) = &self.parts.gateway {
-            let mut vitals = self.gateway.vitals.clone();
-            vitals.lacks_postgres = part
+            let mut stats = self.gateway.stats.clone();
+            stats.lacks_postgres = part
                 .mastodon
                 .as_ref()
                 .is_some_and(|mastodon| mastodon.lacks_database());
-            vitals.probes = Some(part.metrics.evidence(now));
+            stats.probes = Some(part.metrics.evidence(now));
             let limit = self.admin.relay.bus.payload_limit();
-            vitals.deliveries = Some(self.deliveries.vitals().fit(limit));
-            self.gateway.vitals.timings.clear();
-            vitals.conditions = conditions::current();
-            vitals.not_ready = (self.admin.ready)().err();
-            vitals.is_full = !part.admission.has_room();
+            stats.deliveries = Some(self.deliveries.stats().fit(limit));
+            self.gateway.stats.timings.clear();
+            stats.conditions = conditions::current();
+            stats.not_ready = (self.admin.ready)().err();
+            stats.is_full = !part.admission.has_room();
             let outcomes = self.admin.admin_requests.outcomes();
-            vitals.failed = outcomes.number(&[Verdict::Failed]);
-            vitals.refused = outcomes.number(&[Verdict::Limited, Verdict::Refused]);
-            (vitals.requests, vitals.callers) = (outcomes.rows(), outcomes.callers(now));
-            vitals.process = self.process.clone();
-            vitals.apps = part
+            stats.failed = outcomes.number(&[Verdict::Failed]);
+            stats.refused = outcomes.number(&[Verdict::Limited, Verdict::Refused]);
+            (stats.requests, stats.callers) = (outcomes.rows(), outcomes.callers(now));
+            stats.process = self.process.clone();
+            stats.apps = part
                 .apps
                 .borrow()
                 .iter()
@@ -356,27 +356,27 @@ impl Reporter {
                 .collect();
             self.admin
                 .relay
-                .send(Address::Vitals, &Report::Gateway(part.name.clone(), vitals));
+                .send(Address::Stats, &Report::Gateway(part.name.clone(), stats));
         }
         if let Some(part) = &self.parts.node {
             self.node
                 .measure_shards(now, &part.metrics.shards.publications());
-            let vitals = &mut self.node.vitals;
-            vitals.lacks_redis = part.feed.as_ref().is_some_and(|feed| !feed.is_connected());
-            (vitals.jobs_failed, vitals.webhooks_fail) = part.metrics.jobs.failures();
-            vitals.process = self.process.clone();
-            vitals.conditions = conditions::current();
-            vitals.events = events(&self.admin, part, Journal::recent_notices);
-            vitals.failures = events(&self.admin, part, Journal::recent_failures);
+            let stats = &mut self.node.stats;
+            stats.lacks_redis = part.feed.as_ref().is_some_and(|feed| !feed.is_connected());
+            (stats.jobs_failed, stats.webhooks_fail) = part.metrics.jobs.failures();
+            stats.process = self.process.clone();
+            stats.conditions = conditions::current();
+            stats.events = events(&self.admin, part, Journal::recent_notices);
+            stats.failures = events(&self.admin, part, Journal::recent_failures);
             let busiest = self.admin.inspector.ask(Question::Busiest {
                 node: part.name.clone(),
             });
             if let Ok(Answer::Busiest(busiest)) = timeout(PATIENCE, busiest).await {
-                vitals.busy = busiest.channels.into_iter().take(BUSY_MAX).collect();
+                stats.busy = busiest.channels.into_iter().take(BUSY_MAX).collect();
             }
             self.admin.relay.send(
-                Address::Vitals,
-                &Report::Node(part.name.clone(), vitals.clone()),
+                Address::Stats,
+                &Report::Node(part.name.clone(), stats.clone()),
             );
         }
     }
@@ -402,7 +402,7 @@ impl Reporter {
             return;
         };
         let (admin, inspector) = (self.admin.clone(), part.inspector.clone());
-        // Publishing can take seconds, in which vitals must go on.
+        // Publishing can take seconds, in which stats must go on.
         tokio::spawn(async move {
             let error = match (task, &admin.leave) {
                 (Task::Drain, Some(leave)) => {
@@ -423,7 +423,7 @@ impl Reporter {
             };
             admin
                 .relay
-                .send(Address::Vitals, &Report::Done { id, error });
+                .send(Address::Stats, &Report::Done { id, error });
         });
     }
 }
@@ -442,11 +442,11 @@ fn events(
     }
 }
 
-fn memory_totals(reading: node::MemoryReading) -> MemoryVitals {
+fn memory_totals(reading: node::MemoryReading) -> MemoryStats {
     let sum = reading.used.sum;
     let kinds = Kind::ALL.into_iter().filter(|kind| sum.get(*kind) > 0);
     let most_pinned = reading.used.most_pinned;
-    MemoryVitals {
+    MemoryStats {
         budget_bytes: reading.budget_bytes,
         used_bytes: kinds
             .map(|kind| (kind.as_str().to_owned(), sum.get(kind) as u64))

@@ -1,4 +1,4 @@
-//! Collects the vitals of all processes while an operator is looking. One task does this for
+//! Collects the stats of all processes while an operator is looking. One task does this for
 //! all viewers, and ends a few seconds after the last one has left.
 
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -24,9 +24,9 @@ use super::{Admin, Role};
 const PERIOD: Duration = Duration::from_secs(1);
 /// Minimum time between two states. An event does not wait for the end of the period.
 const PAUSE: Duration = Duration::from_millis(200);
-/// Maximum time for an answer about the cluster, and for the first vitals.
+/// Maximum time for an answer about the cluster, and for the first stats.
 const PATIENCE: Duration = Duration::from_millis(800);
-/// How often to check whether the first vitals are complete.
+/// How often to check whether the first stats are complete.
 const POLL: Duration = Duration::from_millis(20);
 /// For how long the task goes on after a request.
 const LINGER: Duration = Duration::from_secs(3);
@@ -38,7 +38,7 @@ pub(super) const VIEWERS_MAX: usize = 16;
 pub struct Watcher {
     board: Mutex<Board>,
     frames: watch::Sender<Option<Arc<Frame>>>,
-    /// Whether the first vitals have had time to arrive.
+    /// Whether the first stats have had time to arrive.
     is_warm: watch::Sender<bool>,
     /// The time of the last request, while the task runs.
     wanted_at: Mutex<Option<Timestamp>>,
@@ -98,19 +98,19 @@ impl Admin {
     /// The frames from now on. `None`: there are too many viewers.
     pub(super) fn frames(&self) -> Option<watch::Receiver<Option<Arc<Frame>>>> {
         let frames = self.watcher.frames.subscribe();
-        self.want_vitals();
+        self.want_stats();
         (self.watcher.frames.receiver_count() <= VIEWERS_MAX).then_some(frames)
     }
 
     /// Computes something from the present state of the cluster.
     pub(super) async fn with_view<T>(&self, compute: impl FnOnce(&ClusterView<'_>) -> T) -> T {
-        self.want_vitals();
+        self.want_stats();
         let mut is_warm = self.watcher.is_warm.subscribe();
         let _ = timeout(LINGER, is_warm.wait_for(|is_warm| *is_warm)).await;
         NodeAnswers::ask(self).await.compute(self, compute)
     }
 
-    pub(super) fn want_vitals(&self) {
+    pub(super) fn want_stats(&self) {
         if self.watcher.wanted_at().replace(Timestamp::now()).is_none() {
             tokio::spawn(run(self.clone()));
         }
@@ -124,9 +124,9 @@ async fn run(admin: Admin) {
     }
 }
 
-/// Asks for vitals and puts them on the board, as long as they are wanted.
+/// Asks for stats and puts them on the board, as long as they are wanted.
 async fn collect(admin: &Admin) {
-    let mut reports = admin.relay.subscribe(Address::Vitals).await;
+    let mut reports = admin.relay.subscribe(Address::Stats).await;
     let mut ticks = interval(PERIOD);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     let mut first = true;
@@ -149,7 +149,7 @@ async fn collect(admin: &Admin) {
 async fn show(admin: &Admin) {
     let known = NodeAnswers::ask(admin).await;
     let all_are_heard = async {
-        while known.compute(admin, |seen| seen.has_bus && !seen.has_all_vitals()) {
+        while known.compute(admin, |seen| seen.has_bus && !seen.has_all_stats()) {
             sleep(POLL).await;
         }
     };
@@ -249,8 +249,8 @@ impl NodeAnswers {
         };
         if admin.role == Role::Gateway {
             let board = admin.watcher.board();
-            for vitals in board.nodes.values().filter_map(|heard| heard.fresh()) {
-                journal.merge(&vitals.failures);
+            for stats in board.nodes.values().filter_map(|heard| heard.fresh()) {
+                journal.merge(&stats.failures);
             }
         }
         Self { members, journal }

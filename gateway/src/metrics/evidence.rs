@@ -1,4 +1,4 @@
-//! What the probes of this gateway show: for the metrics, the vitals and the conditions.
+//! What the probes of this gateway show: for the metrics, the stats and the conditions.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

@@ -18,7 +18,7 @@ pub struct MemoryMetrics {
     reading: Mutex<MemoryReading>,
 }
 
-/// The metrics of all apps together, for vitals.
+/// The metrics of all apps together, for stats.
 #[derive(Debug, Clone, Default)]
 pub struct MemoryReading {
     /// 0: there is no budget.

@@ -26,7 +26,7 @@ use super::filter::{Filter, Item};
 use super::queries::{Queries, Query};
 use super::recorder::Recorder;
 use super::revoking::Revoking;
-use super::vitals::Vitals;
+use super::stats::Stats;
 use super::{Action, ClientInput, Outgoing, PublishRequest, WORKERS};
 use crate::Setup;
 use crate::client::{crowd, visitor};
@@ -50,7 +50,7 @@ pub(super) struct Serving {
     pub(super) me: GatewayRef,
     pub(super) first_incarnation: Incarnation,
     pub(super) rebirths: u64,
-    pub(super) vitals: Vitals,
+    pub(super) stats: Stats,
     pub(super) recorder: Recorder,
     pub(super) edge: Edge,
     pub(super) workers: Vec<Worker>,
@@ -92,7 +92,7 @@ impl Serving {
             first_incarnation: me.incarnation,
             rebirths: 0,
             recorder: Recorder::default(),
-            vitals: Vitals::default(),
+            stats: Stats::default(),
             requiring: HashSet::new(),
             mistake,
             database: Database::new(me.incarnation.0, mistake),
@@ -178,7 +178,7 @@ impl Serving {
             out.facts.extend(is_alone.then_some(Fact::OneCopy {
                 order: request.order,
             }));
-            self.vitals.count_publish(result.err());
+            self.stats.count_publish(result.err());
             out.answers.push((
                 request,
                 result.map_or_else(Answer::Failed, Answer::Accepted),
@@ -292,7 +292,7 @@ impl Serving {
             out.facts
                 .extend(is_ahead.then_some(Fact::Reached(Case::RetainedAhead)));
             let is_fed = key.app == proto::mastodon::app();
-            self.vitals
+            self.stats
                 .count_gap(GapKind::of(self.edge.rules(), &key, gap.reason, false));
             out.facts
                 .extend(is_fed.then_some(Fact::Mastodon(MastodonFact::Gap {

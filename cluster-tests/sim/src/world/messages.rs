@@ -182,7 +182,7 @@ impl World {
             Address::GatewayBeats => (Subject::GatewayBeats, 0..nodes, 0..0),
             Address::Map => (Subject::Maps, nodes..all, 0..0),
             Address::Shared => (Subject::Shared, nodes..all, 0..0),
-            Address::Watch | Address::Vitals | Address::Orders => {
+            Address::Watch | Address::Stats | Address::Orders => {
                 unreachable!("only the admin address uses them")
             }
         };

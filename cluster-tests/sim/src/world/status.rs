@@ -1,6 +1,6 @@
 //! Asks the real findings of `dunlin status` what they say about the world.
 //!
-//! The members are those that one node knows. The vitals come from the processes that reach this
+//! The members are those that one node knows. The stats come from the processes that reach this
 //! node on the bus. The journal is idealised: all nodes have the same one, and lose nothing of it.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -13,7 +13,7 @@ use admin_core::status::findings::{Findings, Question, State};
 use admin_core::status::seen::{ClusterView, Members};
 use admin_core::wire::entry::Entry;
 use admin_core::wire::messages::{Clients, GatewayNotice, Outage, Report};
-use admin_core::wire::vitals::NodeVitals;
+use admin_core::wire::stats::NodeStats;
 use node_core::cluster::{Cluster, events, inspection};
 use proto::id::GatewayRef;
 use proto::inspection::Answer;
@@ -112,11 +112,11 @@ impl World {
         let now = self.unix_time();
         for at in self.nodes()..self.slots.len() {
             if let Program::Gateway(gateway) = &self.slots[at].program
-                && let Some(Report::Gateway(name, vitals)) = gateway.vitals(self.timestamp(at))
+                && let Some(Report::Gateway(name, stats)) = gateway.stats(self.timestamp(at))
                 && !self.network.lines[at].cut_out
                 && self.slots[at].pause.is_none()
             {
-                let outage = vitals.conditions.into_iter().next().map(|worst| Outage {
+                let outage = stats.conditions.into_iter().next().map(|worst| Outage {
                     depth: worst.depth,
                     summary: worst.summary,
                     lasted_s: worst.lasted_s,
@@ -206,7 +206,7 @@ impl World {
     fn board_at(&self, at: usize) -> Board {
         let mut board = Board::default();
         for (other, slot) in self.slots.iter().enumerate() {
-            // A process sends its vitals while it receives requests for them.
+            // A process sends its stats while it receives requests for them.
             if !self.replies_to(other, at) {
                 continue;
             }
@@ -214,12 +214,12 @@ impl World {
             let report = match &slot.program {
                 Program::Node(node) => Some(Report::Node(
                     node.me.id.clone(),
-                    NodeVitals {
+                    NodeStats {
                         is_paused: node.lacks_lease(now),
-                        ..NodeVitals::default()
+                        ..NodeStats::default()
                     },
                 )),
-                Program::Gateway(gateway) => gateway.vitals(now),
+                Program::Gateway(gateway) => gateway.stats(now),
                 Program::Down | Program::Starting { .. } => None,
             };
             report

@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 
 use crate::console::{self, bundle};
 use crate::wire::api::{channels, usage};
-use crate::wire::{admin_request, entry, messages, vitals};
+use crate::wire::{admin_request, entry, messages, stats};
 
 /// Checks that each line is read, and written again unchanged.
 fn check<T: Serialize + DeserializeOwned>(lines: &str) {
@@ -23,10 +23,10 @@ fn stored_events_keep_their_form() {
 }
 
 #[test]
-fn vitals_keep_their_form() {
+fn stats_keep_their_form() {
     check::<messages::Watch>(include_str!("../golden/watch.jsonl"));
     check::<messages::Report>(include_str!("../golden/report.jsonl"));
-    check::<vitals::Requests>(include_str!("../golden/requests.jsonl"));
+    check::<stats::Requests>(include_str!("../golden/requests.jsonl"));
     check::<proto::condition::Condition>(include_str!("../golden/condition.jsonl"));
 }
 

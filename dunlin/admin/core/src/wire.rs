@@ -4,4 +4,4 @@ pub mod admin_request;
 pub mod api;
 pub mod entry;
 pub mod messages;
-pub mod vitals;
+pub mod stats;

@@ -15,7 +15,7 @@ use crate::events::journal::Journal;
 use crate::stats::board::Board;
 use crate::status::seen::{ClusterView, Members};
 use crate::wire::messages::{Clients, GatewayNotice, Notice, Report};
-use crate::wire::vitals::{GatewayVitals, NodeVitals};
+use crate::wire::stats::{GatewayStats, NodeStats};
 
 pub(crate) fn before(secs: u64) -> UnixTime {
     UnixTime((1_800_000_000 - secs) * 1_000_000)
@@ -152,15 +152,15 @@ impl World {
         };
         let (mut board, now) = (Board::default(), Timestamp(0));
         for node in &members.nodes {
-            board.receive(now, Report::Node(node.name.clone(), NodeVitals::default()));
+            board.receive(now, Report::Node(node.name.clone(), NodeStats::default()));
         }
-        let probed = GatewayVitals {
+        let probed = GatewayStats {
             probes: Some(Evidence {
                 reached: members.nodes.iter().map(|node| node.name.clone()).collect(),
                 map_version: members.map.version,
                 ..Evidence::default()
             }),
-            ..GatewayVitals::default()
+            ..GatewayStats::default()
         };
         for gateway in &members.gateways {
             board.receive(now, Report::Gateway(gateway.name.clone(), probed.clone()));
@@ -191,25 +191,25 @@ impl World {
         self.members.nodes[place].gossip = "down".into();
     }
 
-    pub(crate) fn node(&mut self, name: &str) -> &mut NodeVitals {
+    pub(crate) fn node(&mut self, name: &str) -> &mut NodeStats {
         &mut self
             .board
             .nodes
             .get_mut(&name.parse().unwrap())
             .unwrap()
-            .vitals
+            .stats
     }
 
-    pub(crate) fn gateway(&mut self, name: &str) -> &mut GatewayVitals {
+    pub(crate) fn gateway(&mut self, name: &str) -> &mut GatewayStats {
         &mut self
             .board
             .gateways
             .get_mut(&name.parse().unwrap())
             .unwrap()
-            .vitals
+            .stats
     }
 
-    /// Time passes, and all processes except one repeat their vitals.
+    /// Time passes, and all processes except one repeat their stats.
     pub(crate) fn pass(&mut self, secs: u64, silent: &str) {
         self.now.0 += secs * 1_000;
         let nodes = self
@@ -218,7 +218,7 @@ impl World {
             .iter()
             .filter(|(name, _)| name.as_str() != silent);
         let mut reports: Vec<_> = nodes
-            .map(|(name, vitals)| Report::Node(name.clone(), vitals.vitals.clone()))
+            .map(|(name, stats)| Report::Node(name.clone(), stats.stats.clone()))
             .collect();
         let gateways = self
             .board
@@ -226,7 +226,7 @@ impl World {
             .iter()
             .filter(|(name, _)| name.as_str() != silent);
         reports.extend(
-            gateways.map(|(name, vitals)| Report::Gateway(name.clone(), vitals.vitals.clone())),
+            gateways.map(|(name, stats)| Report::Gateway(name.clone(), stats.stats.clone())),
         );
         for report in reports {
             self.board.receive(self.now, report);

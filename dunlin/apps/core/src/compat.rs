@@ -1,5 +1,5 @@
 //! The forms of a gateway's message about apps. It shares `admin.watch` with the requests for
-//! vitals, because operators list the subjects in the permissions of NATS.
+//! stats, because operators list the subjects in the permissions of NATS.
 
 use proto::format::Format;
 use serde::{Deserialize, Serialize};
@@ -10,7 +10,7 @@ use crate::FromGateway;
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum Envelope {
-    /// In format 1, every object on the subject is a request for vitals.
+    /// In format 1, every object on the subject is a request for stats.
     One([FromGateway; 1]),
     Two {
         apps: FromGateway,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use admin_core::routes;
 use admin_core::status::overview::Overview;
-use admin_core::wire::vitals::Process;
+use admin_core::wire::stats::Process;
 use clap::Args;
 use dunlin_config::exit::Failure;
 

@@ -179,7 +179,7 @@ pub(super) fn is_for_dashboards(subject: &str) -> bool {
     let address = subject.parse().map(|subject: Subject| subject.address);
     matches!(
         address,
-        Ok(Address::Watch | Address::Vitals | Address::Orders)
+        Ok(Address::Watch | Address::Stats | Address::Orders)
     )
 }
 

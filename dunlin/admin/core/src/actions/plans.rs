@@ -201,11 +201,7 @@ fn remove_node(members: &Members, node: &NodeInfo) -> Result<Vec<String>, String
 /// The gateways that accept clients.
 fn serving_gateways<'a>(seen: &ClusterView<'_>, members: &'a Members) -> Vec<&'a str> {
     let names = members.gateways.iter().map(|gateway| &gateway.name);
-    let serving = names.filter(|name| {
-        seen.board
-            .gateway(name)
-            .is_some_and(|vitals| !vitals.drains)
-    });
+    let serving = names.filter(|name| seen.board.gateway(name).is_some_and(|stats| !stats.drains));
     serving.map(GatewayId::as_str).collect()
 }
 
@@ -214,12 +210,12 @@ fn drain_gateway(
     members: &Members,
     name: &GatewayId,
 ) -> Result<Vec<String>, String> {
-    let Some(vitals) = seen.board.gateway(name) else {
+    let Some(stats) = seen.board.gateway(name) else {
         return Err(format!(
             "No figures arrive from {name}, so an order would not reach it. Stop it with SIGTERM."
         ));
     };
-    if vitals.drains {
+    if stats.drains {
         return Err(format!("{name} is already draining."));
     }
     let mut others = serving_gateways(seen, members);
@@ -230,7 +226,7 @@ fn drain_gateway(
     Ok(vec![
         format!(
             "{name} asks its {} to reconnect, a few at a time.",
-            counted(vitals.clients.into(), "client")
+            counted(stats.clients.into(), "client")
         ),
         format!("The load balancer sends them to {}.", list(&others)),
         format!("Then {name} exits. Its service manager may start it again."),

@@ -84,18 +84,18 @@ impl Description {
     }
 }
 
-/// The state of the cluster, computed from vitals that have nothing private.
+/// The state of the cluster, computed from stats that have nothing private.
 pub fn overview(seen: &ClusterView<'_>) -> Overview {
     let mut board = Board::default();
     board.nodes.clone_from(&seen.board.nodes);
     board.gateways.clone_from(&seen.board.gateways);
     for node in board.nodes.values_mut() {
-        redact(&mut node.vitals.conditions);
-        node.vitals.busy.clear();
+        redact(&mut node.stats.conditions);
+        node.stats.busy.clear();
     }
     for gateway in board.gateways.values_mut() {
-        redact(&mut gateway.vitals.conditions);
-        gateway.vitals.gap_in = None;
+        redact(&mut gateway.stats.conditions);
+        gateway.stats.gap_in = None;
     }
     let mut conditions = seen.conditions.to_vec();
     redact(&mut conditions);

@@ -1,4 +1,4 @@
-//! The latest vitals of all processes, at a process with an open dashboard. Nothing is added
+//! The latest stats of all processes, at a process with an open dashboard. Nothing is added
 //! up by a deadline: a silent process keeps its last figures, with their age.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -13,9 +13,9 @@ use crate::stats::delays::{Slowness, median, stands_out};
 use crate::stats::hot::{Deliveries, ListedChannel};
 use crate::stats::meter::{PERIOD, POINTS, extend};
 use crate::wire::messages::{Report, TRACED_MAX};
-use crate::wire::vitals::{BUSY_MAX, GatewayVitals, NodeVitals, Trend};
+use crate::wire::stats::{BUSY_MAX, GatewayStats, NodeStats, Trend};
 
-/// Older vitals do not count for answers.
+/// Older stats do not count for answers.
 const FRESH: Duration = Duration::from_millis(2_500);
 /// Most nodes, and most gateways.
 const PROCESSES_MAX: usize = 1_024;
@@ -25,28 +25,28 @@ pub(crate) const LISTED_MAX: usize = 50;
 /// balancer, only some of the requests of a dashboard reach this process.
 const OPENED: Duration = Duration::from_secs(15);
 
-/// The latest vitals of all processes, and the traces of open channels.
+/// The latest stats of all processes, and the traces of open channels.
 #[derive(Debug, Default)]
 pub struct Board {
-    pub nodes: BTreeMap<NodeId, LastVitals<NodeVitals>>,
-    pub gateways: BTreeMap<GatewayId, LastVitals<GatewayVitals>>,
+    pub nodes: BTreeMap<NodeId, LastStats<NodeStats>>,
+    pub gateways: BTreeMap<GatewayId, LastStats<GatewayStats>>,
     pub traces: BTreeMap<ChannelKey, Trace>,
     opened: BTreeMap<ChannelKey, Timestamp>,
 }
 
-/// The last vitals of a process.
+/// The last stats of a process.
 #[derive(Debug, Clone)]
-pub struct LastVitals<T> {
-    pub vitals: T,
+pub struct LastStats<T> {
+    pub stats: T,
     /// At the last tick.
     pub age: Duration,
     at: Timestamp,
 }
 
-impl<T> LastVitals<T> {
-    /// The vitals, unless they are old.
+impl<T> LastStats<T> {
+    /// The stats, unless they are old.
     pub fn fresh(&self) -> Option<&T> {
-        (self.age <= FRESH).then_some(&self.vitals)
+        (self.age <= FRESH).then_some(&self.stats)
     }
 }
 
@@ -101,9 +101,9 @@ impl Board {
     /// Takes a report.
     pub fn receive(&mut self, now: Timestamp, report: Report) {
         match report {
-            Report::Node(name, vitals) => keep(&mut self.nodes, now, name, vitals),
-            Report::Gateway(name, mut vitals) => {
-                for (key, timing) in vitals.timings.drain(..).take(TRACED_MAX) {
+            Report::Node(name, stats) => keep(&mut self.nodes, now, name, stats),
+            Report::Gateway(name, mut stats) => {
+                for (key, timing) in stats.timings.drain(..).take(TRACED_MAX) {
                     let trace = self.traces.get_mut(&key);
                     if let Some(trace) =
                         trace.filter(|trace| trace.reports.len() < 16 * PROCESSES_MAX)
@@ -111,7 +111,7 @@ impl Board {
                         trace.reports.push_back((now, name.clone(), timing));
                     }
                 }
-                keep(&mut self.gateways, now, name, vitals);
+                keep(&mut self.gateways, now, name, stats);
             }
             Report::Done { .. } => {}
         }
@@ -171,7 +171,7 @@ impl Board {
         for (name, heard) in recent {
             all.extend(
                 heard
-                    .vitals
+                    .stats
                     .busy
                     .iter()
                     .take(BUSY_MAX)
@@ -190,34 +190,34 @@ impl Board {
     /// The publications per second of all nodes. A node that has fallen silent counts for its
     /// part of the period, so that a failover does not look like a drop.
     pub(crate) fn published_per_s(&self) -> Option<f32> {
-        self.nodes.values().find_map(LastVitals::fresh)?;
+        self.nodes.values().find_map(LastStats::fresh)?;
         let rates = self.nodes.values().map(|heard| {
             let silent = heard.fresh().map_or(heard.age, |_| Duration::ZERO);
-            heard.vitals.published_per_s * PERIOD.saturating_sub(silent).div_duration_f32(PERIOD)
+            heard.stats.published_per_s * PERIOD.saturating_sub(silent).div_duration_f32(PERIOD)
         });
         Some(rates.sum())
     }
 
-    /// The vitals of a node, unless they are old.
-    pub fn node(&self, name: &NodeId) -> Option<&NodeVitals> {
+    /// The stats of a node, unless they are old.
+    pub fn node(&self, name: &NodeId) -> Option<&NodeStats> {
         self.nodes.get(name)?.fresh()
     }
 
-    /// The vitals of a gateway, unless they are old.
-    pub fn gateway(&self, name: &GatewayId) -> Option<&GatewayVitals> {
+    /// The stats of a gateway, unless they are old.
+    pub fn gateway(&self, name: &GatewayId) -> Option<&GatewayStats> {
         self.gateways.get(name)?.fresh()
     }
 }
 
-fn keep<K: Ord, T>(all: &mut BTreeMap<K, LastVitals<T>>, at: Timestamp, name: K, vitals: T) {
+fn keep<K: Ord, T>(all: &mut BTreeMap<K, LastStats<T>>, at: Timestamp, name: K, stats: T) {
     if all.len() < PROCESSES_MAX || all.contains_key(&name) {
         let age = Duration::ZERO;
-        all.insert(name, LastVitals { vitals, age, at });
+        all.insert(name, LastStats { stats, age, at });
     }
 }
 
 /// A process is forgotten when its last point has left the trends.
-fn age<K: Ord, T>(all: &mut BTreeMap<K, LastVitals<T>>, now: Timestamp) {
+fn age<K: Ord, T>(all: &mut BTreeMap<K, LastStats<T>>, now: Timestamp) {
     all.retain(|_, heard| {
         heard.age = now.since(heard.at);
         heard.age < PERIOD * POINTS as u32
@@ -226,14 +226,14 @@ fn age<K: Ord, T>(all: &mut BTreeMap<K, LastVitals<T>>, now: Timestamp) {
 
 /// One trend for many processes. The trend of a silent process ends where it fell silent.
 pub(crate) fn combine<K, T>(
-    all: &BTreeMap<K, LastVitals<T>>,
+    all: &BTreeMap<K, LastStats<T>>,
     trend: impl Fn(&T) -> &Trend,
     add: impl Fn(u32, u32) -> u32,
 ) -> Trend {
     let mut latest_first = Vec::new();
     for heard in all.values() {
         let missing = (heard.age.as_secs() / PERIOD.as_secs()) as usize;
-        for (place, point) in (missing..POINTS).zip(trend(&heard.vitals).iter().rev()) {
+        for (place, point) in (missing..POINTS).zip(trend(&heard.stats).iter().rev()) {
             latest_first.resize(latest_first.len().max(place + 1), 0);
             latest_first[place] = add(latest_first[place], *point);
         }

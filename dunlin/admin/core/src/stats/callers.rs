@@ -13,7 +13,7 @@ use proto::id::AppId;
 use proto::outcome::{Key, KnownBy, Operation, Outcome, Refused, Tally, Verdict};
 use proto::time::Timestamp;
 
-use crate::wire::vitals::CallerRefusals;
+use crate::wire::stats::CallerRefusals;
 
 const COUNTED_MAX: u64 = 3;
 /// More refusals of one address within a second come from several clients.
@@ -22,7 +22,7 @@ const OF_ADDRESS_MAX: u64 = 2;
 const REMEMBERED: Duration = Duration::from_secs(60);
 /// A younger connection may be one more attempt of the same caller.
 const SETTLED: Duration = Duration::from_secs(5);
-/// Most callers in the vitals of a gateway.
+/// Most callers in the stats of a gateway.
 const ROWS_MAX: usize = 24;
 
 pub(super) type Counts = BTreeMap<Key, u64>;
@@ -152,7 +152,7 @@ mod tests {
 
     use super::*;
     use crate::stats::outcomes::{Outcomes, all_refused_in};
-    use crate::wire::vitals::GatewayVitals;
+    use crate::wire::stats::GatewayStats;
 
     #[test]
     fn one_address_makes_an_outage_only_at_the_rate_of_many_clients() {
@@ -212,13 +212,13 @@ mod tests {
             }
             let mut outcomes = Outcomes::default();
             outcomes.add(now, tally, |_| clients);
-            let vitals = GatewayVitals { requests: outcomes.rows(), callers: outcomes.callers(now), ..GatewayVitals::default() };
+            let stats = GatewayStats { requests: outcomes.rows(), callers: outcomes.callers(now), ..GatewayStats::default() };
             let shown = outcomes.last_minute(key.0.as_ref().unwrap()).map(|row| row.count);
             assert_eq!(shown.sum::<u64>(), 40);
             assert_eq!(!outcomes.causes(Verdict::Refused).is_empty(), callers >= 10);
             let is_outage = callers >= 5 || clients == 0 && !is_stale;
             assert_eq!(!outcomes.all_refused(now).is_empty(), is_outage);
-            assert_eq!(!all_refused_in(vec![vitals; gateways].iter()).is_empty(), callers >= 5);
+            assert_eq!(!all_refused_in(vec![stats; gateways].iter()).is_empty(), callers >= 5);
         }
     }
 }

@@ -16,7 +16,7 @@ use proto::shard::ShardId;
 use proto::time::{Timestamp, UnixTime};
 
 use crate::stats::meter::PERIOD;
-use crate::wire::vitals::{DeliveredChannel, DeliveryVitals, HEAVIEST_MAX, LARGEST_MAX};
+use crate::wire::stats::{DeliveredChannel, DeliveryStats, HEAVIEST_MAX, LARGEST_MAX};
 
 /// For how long a fan-out is listed.
 const KEPT: Duration = Duration::from_secs(15 * 60);
@@ -70,7 +70,7 @@ impl DeliveryMeter {
     }
 
     /// The period, and the largest fan-outs.
-    pub fn vitals(&self) -> DeliveryVitals {
+    pub fn stats(&self) -> DeliveryStats {
         let mut by_channel = BTreeMap::<&ChannelKey, Vec<Spread>>::new();
         for (key, spreads) in self.minutes.values().flat_map(|minute| &minute.channels) {
             by_channel.entry(key).or_default().extend(spreads);
@@ -83,7 +83,7 @@ impl DeliveryMeter {
         });
         let since = self.period.front().map(|(since, _)| *since);
         let length = since.zip(self.measured_at).map(|(from, to)| to.since(from));
-        DeliveryVitals {
+        DeliveryStats {
             period_ms: length.unwrap_or_default().as_millis() as u64,
             deliveries: self.tallies().map(|of_worker| of_worker.deliveries).sum(),
             channels: self.heaviest(),
@@ -214,17 +214,17 @@ pub(crate) mod tests {
         }
     }
 
-    /// The vitals after this many seconds, each with its tallies.
-    pub(crate) fn after(seconds: u64, tallies: impl Fn(u64) -> Vec<WorkerTally>) -> DeliveryVitals {
+    /// The stats after this many seconds, each with its tallies.
+    pub(crate) fn after(seconds: u64, tallies: impl Fn(u64) -> Vec<WorkerTally>) -> DeliveryStats {
         let mut meter = DeliveryMeter::default();
         for second in 0..=seconds {
             meter.measure(Timestamp(second * 1_000), tallies(second));
         }
-        meter.vitals()
+        meter.stats()
     }
 
-    fn sizes(vitals: &DeliveryVitals) -> Vec<(&str, u32)> {
-        let largest = vitals.largest.iter().map(|(key, spreads)| {
+    fn sizes(stats: &DeliveryStats) -> Vec<(&str, u32)> {
+        let largest = stats.largest.iter().map(|(key, spreads)| {
             let recipients = spreads.iter().map(|spread| spread.recipients);
             (key.channel.as_str(), recipients.max().unwrap())
         });
@@ -233,15 +233,15 @@ pub(crate) mod tests {
 
     #[test]
     fn a_message_counts_once_however_many_workers_deliver_it() {
-        let vitals = after(20, |second| {
+        let stats = after(20, |second| {
             vec![post(0, "news", second, 30), post(1, "news", second, 12)]
         });
-        let news = &vitals.channels[0];
+        let news = &stats.channels[0];
         assert_eq!(
             (news.publications, news.subscribers, news.deliveries),
             (10, 42, 420)
         );
-        assert_eq!(sizes(&vitals), [("news", 42)]);
+        assert_eq!(sizes(&stats), [("news", 42)]);
     }
 
     #[test]
@@ -261,12 +261,12 @@ pub(crate) mod tests {
     #[test]
     fn a_late_worker_adds_its_recipients() {
         for late in [1, 2, 9] {
-            let vitals = after(20, |second| match second {
+            let stats = after(20, |second| match second {
                 0 => vec![post(0, "news", 0, 30)],
                 _ if second == late => vec![post(1, "news", 0, 12)],
                 _ => Vec::new(),
             });
-            assert_eq!(sizes(&vitals), [("news", 42)], "{late}");
+            assert_eq!(sizes(&stats), [("news", 42)], "{late}");
         }
     }
 

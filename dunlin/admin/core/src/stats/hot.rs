@@ -11,10 +11,10 @@ use proto::inspection::{BusyChannel, GatewayInfo, HotReason, publication_load};
 use proto::shard::ShardId;
 use proto::time::UnixTime;
 
-use crate::stats::board::{Board, LastVitals};
+use crate::stats::board::{Board, LastStats};
 use crate::text::words::{count, names_or_count};
 use crate::wire::entry::{Entry, GatewayEvent};
-use crate::wire::vitals::{DeliveryVitals, HEAVIEST_MAX, LARGEST_MAX};
+use crate::wire::stats::{DeliveryStats, HEAVIEST_MAX, LARGEST_MAX};
 
 /// A channel with less of all deliveries is not hot for them.
 const HOT_RATIO: f64 = 0.01;
@@ -74,19 +74,19 @@ pub struct Fanout {
     pub is_lower_bound: bool,
 }
 
-fn reported(board: &Board) -> impl Iterator<Item = &DeliveryVitals> + Clone {
-    let gateways = board.gateways.values().filter_map(LastVitals::fresh);
-    gateways.filter_map(|vitals| vitals.deliveries.as_ref())
+fn reported(board: &Board) -> impl Iterator<Item = &DeliveryStats> + Clone {
+    let gateways = board.gateways.values().filter_map(LastStats::fresh);
+    gateways.filter_map(|stats| stats.deliveries.as_ref())
 }
 
 impl Deliveries {
     /// Adds up the gateways that have reported, and names the members that are missing.
     pub(crate) fn of(board: &Board, gateways: &[GatewayInfo], journal: &[Entry]) -> Self {
         let missing = gateways.iter().filter_map(|info| {
-            let why = match board.gateway(&info.name).map(|vitals| &vitals.deliveries) {
+            let why = match board.gateway(&info.name).map(|stats| &stats.deliveries) {
                 None => "no figures arrive from it",
                 Some(None) => "it runs an earlier release",
-                Some(Some(vitals)) if vitals.period_ms == 0 => "it has just started",
+                Some(Some(stats)) if stats.period_ms == 0 => "it has just started",
                 Some(Some(_)) => return None,
             };
             Some((info.name.to_string(), why))
@@ -108,18 +108,18 @@ impl Deliveries {
 
     /// Adds up the periods of the gateways.
     pub(crate) fn on(board: &Board) -> Self {
-        let gateways = board.gateways.values().filter_map(LastVitals::fresh);
+        let gateways = board.gateways.values().filter_map(LastStats::fresh);
         let mut all = Self {
-            clients: gateways.map(|vitals| u64::from(vitals.clients)).sum(),
+            clients: gateways.map(|stats| u64::from(stats.clients)).sum(),
             ..Self::default()
         };
         let mut full_lists = 0;
-        for vitals in reported(board).filter(|vitals| vitals.period_ms > 0) {
-            let per_s = |count: u64| count as f64 * 1e3 / vitals.period_ms as f64;
-            let is_full = usize::from(vitals.may_lack_channels());
-            all.per_s += per_s(vitals.deliveries);
+        for stats in reported(board).filter(|stats| stats.period_ms > 0) {
+            let per_s = |count: u64| count as f64 * 1e3 / stats.period_ms as f64;
+            let is_full = usize::from(stats.may_lack_channels());
+            all.per_s += per_s(stats.deliveries);
             full_lists += is_full;
-            for channel in vitals.channels.iter().take(HEAVIEST_MAX) {
+            for channel in stats.channels.iter().take(HEAVIEST_MAX) {
                 let sum = all.channels.entry(channel.key.clone()).or_default();
                 sum.deliveries_per_s += per_s(channel.deliveries);
                 sum.joins_per_s += per_s(channel.joins);
@@ -239,8 +239,7 @@ impl ListedChannel {
 /// The channels with the largest fan-outs, each with its largest message.
 pub fn largest(board: &Board, deliveries: &Deliveries) -> Vec<Fanout> {
     let mut sums = BTreeMap::<_, Spread>::new();
-    for (key, spreads) in reported(board).flat_map(|vitals| vitals.largest.iter().take(LARGEST_MAX))
-    {
+    for (key, spreads) in reported(board).flat_map(|stats| stats.largest.iter().take(LARGEST_MAX)) {
         for spread in spreads {
             sums.entry((key, spread.id()))
                 .and_modify(|sum| sum.add(spread))
@@ -256,10 +255,9 @@ pub fn largest(board: &Board, deliveries: &Deliveries) -> Vec<Fanout> {
     all.sort_by_key(|(_, spread)| Reverse(spread.size()));
     let fanout = |(key, spread): (&ChannelKey, Spread)| {
         let may_lack =
-            |vitals: &DeliveryVitals| match vitals.largest.iter().find(|(listed, _)| listed == key)
-            {
+            |stats: &DeliveryStats| match stats.largest.iter().find(|(listed, _)| listed == key) {
                 Some((_, spreads)) => spreads.iter().all(|one| one.id() != spread.id()),
-                None => vitals.may_lack_fanouts(),
+                None => stats.may_lack_fanouts(),
             };
         let is_partial = !deliveries.missing.is_empty() || deliveries.last_end >= Some(spread.at);
         Fanout {

@@ -10,15 +10,13 @@ use proto::shard::ShardId;
 use proto::time::Timestamp;
 
 use crate::wire::messages::{TRACED_MAX, Watch};
-use crate::wire::vitals::{
-    ClientProblems, GatewayVitals, MemoryVitals, NodeVitals, ShardVitals, Trend,
-};
+use crate::wire::stats::{ClientProblems, GatewayStats, MemoryStats, NodeStats, ShardStats, Trend};
 
 /// The time that rates and percentiles cover, and that one point of a trend stands for.
 pub const PERIOD: Duration = Duration::from_secs(10);
 /// Most points of a trend.
 pub const POINTS: usize = 90;
-/// For how long one request for vitals holds.
+/// For how long one request for stats holds.
 const WATCHED: Duration = Duration::from_secs(3);
 /// For how long an eviction is reported. Evictions can be minutes apart, because each frees a tenth
 /// of the budget.
@@ -128,7 +126,7 @@ pub struct NodeTotals {
 /// Measures a node.
 #[derive(Debug, Default)]
 pub struct NodeMeter {
-    pub vitals: NodeVitals,
+    pub stats: NodeStats,
     totals: Window<NodeTotals>,
     shards: Window<BTreeMap<ShardId, u64>>,
     fanouts: Window<BTreeMap<ShardId, [u64; 2]>>,
@@ -142,39 +140,36 @@ pub struct NodeMeter {
 impl NodeMeter {
     /// Takes the present totals.
     pub fn measure(&mut self, now: Timestamp, totals: &NodeTotals) {
-        let vitals = &mut self.vitals;
+        let stats = &mut self.stats;
         let (before, seconds) = self.totals.add(now, totals.clone());
-        vitals.published_per_s = per_second(totals.published, before.published, seconds);
-        vitals.standby_p99_us = totals.standby.p99_us(&before.standby);
-        vitals.standby_mean_us = totals.standby.mean_us(&before.standby);
-        vitals.is_paused = totals.paused_seconds - self.paused_seconds > 0.8;
+        stats.published_per_s = per_second(totals.published, before.published, seconds);
+        stats.standby_p99_us = totals.standby.p99_us(&before.standby);
+        stats.standby_mean_us = totals.standby.mean_us(&before.standby);
+        stats.is_paused = totals.paused_seconds - self.paused_seconds > 0.8;
         self.paused_seconds = totals.paused_seconds;
         self.one_copy_max = self.one_copy_max.max(totals.one_copy);
         if is_due(&mut self.point_at, now) {
             extend(
-                &mut vitals.published_trend,
-                vitals.published_per_s.ceil() as u32,
+                &mut stats.published_trend,
+                stats.published_per_s.ceil() as u32,
             );
+            extend(&mut stats.standby_trend, stats.standby_p99_us.unwrap_or(0));
             extend(
-                &mut vitals.standby_trend,
-                vitals.standby_p99_us.unwrap_or(0),
-            );
-            extend(
-                &mut vitals.one_copy_trend,
+                &mut stats.one_copy_trend,
                 std::mem::take(&mut self.one_copy_max),
             );
         }
     }
 
     /// Takes the present memory, with evictions and refusals since the start of the process.
-    pub fn measure_memory(&mut self, now: Timestamp, mut memory: MemoryVitals) {
+    pub fn measure_memory(&mut self, now: Timestamp, mut memory: MemoryStats) {
         let (before, _) = self
             .evicted_bytes
             .add_within(EVICTED, now, memory.evicted_bytes);
         memory.evicted_bytes = memory.evicted_bytes.saturating_sub(*before);
         let (before, _) = self.refusals.add(now, memory.refusals);
         memory.refusals = memory.refusals.saturating_sub(*before);
-        self.vitals.memory = Some(memory);
+        self.stats.memory = Some(memory);
     }
 
     /// Whether [`Self::measure_fanouts`] needs totals. Reading them is too slow for each second.
@@ -206,7 +201,7 @@ impl NodeMeter {
             let before = before.copied().unwrap_or_default();
             (before != now).then(|| (shard, now[0] - before[0], now[1] - before[1]))
         });
-        let shards = self.vitals.shards.insert(ShardVitals {
+        let shards = self.stats.shards.insert(ShardStats {
             seconds,
             counts: counts.collect(),
             is_cut: false,
@@ -229,7 +224,7 @@ impl NodeMeter {
                 digits[place] = char::from_digit(bits + 1, 36).unwrap_or('z');
             }
         }
-        self.vitals.loads = digits.into_iter().collect();
+        self.stats.loads = digits.into_iter().collect();
     }
 }
 
@@ -250,7 +245,7 @@ pub struct GatewayTotals {
 /// Measures a gateway.
 #[derive(Debug, Default)]
 pub struct GatewayMeter {
-    pub vitals: GatewayVitals,
+    pub stats: GatewayStats,
     totals: Window<GatewayTotals>,
     troubles: Window<ClientProblems>,
     an_hour_ago: ClientProblems,
@@ -271,27 +266,27 @@ impl GatewayMeter {
             self.confirmed.resumes_expired = totals.troubles.resumes_expired;
         }
         let troubles = totals.troubles.since(self.confirmed);
-        let vitals = &mut self.vitals;
+        let stats = &mut self.stats;
         let (before, seconds) = self.totals.add(now, totals.clone());
-        vitals.clients = totals.clients;
-        vitals.delivered_per_s = per_second(totals.delivered, before.delivered, seconds);
-        vitals.delay_p99_us = totals.delay.p99_us(&before.delay);
+        stats.clients = totals.clients;
+        stats.delivered_per_s = per_second(totals.delivered, before.delivered, seconds);
+        stats.delay_p99_us = totals.delay.p99_us(&before.delay);
         if self.point_at.is_none() {
             self.troubles
                 .add_within(HOUR, now, ClientProblems::default());
         }
         if is_due(&mut self.point_at, now) {
-            extend(&mut vitals.clients_trend, totals.clients);
+            extend(&mut stats.clients_trend, totals.clients);
             extend(
-                &mut vitals.delivered_trend,
-                vitals.delivered_per_s.ceil() as u32,
+                &mut stats.delivered_trend,
+                stats.delivered_per_s.ceil() as u32,
             );
             let before = std::mem::replace(&mut self.at_last_point, troubles);
-            extend(&mut vitals.missed_trend, troubles.since(before).missed());
-            extend(&mut vitals.delay_trend, vitals.delay_p99_us.unwrap_or(0));
+            extend(&mut stats.missed_trend, troubles.since(before).missed());
+            extend(&mut stats.delay_trend, stats.delay_p99_us.unwrap_or(0));
             self.an_hour_ago = *self.troubles.add_within(HOUR, now, troubles).0;
         }
-        vitals.last_hour = troubles.since(self.an_hour_ago);
+        stats.last_hour = troubles.since(self.an_hour_ago);
         self.measure_refusals(now, totals.refused_full);
     }
 
@@ -308,11 +303,11 @@ impl GatewayMeter {
         let ages = periods
             .iter()
             .map(|(first, last)| (age_s(first), age_s(last)));
-        self.vitals.full_periods = ages.collect();
+        self.stats.full_periods = ages.collect();
     }
 }
 
-/// The requests for vitals that a process has received.
+/// The requests for stats that a process has received.
 #[derive(Debug, Default)]
 pub struct Demand {
     asked_at: Option<Timestamp>,

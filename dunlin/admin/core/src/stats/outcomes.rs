@@ -11,11 +11,11 @@ use proto::time::Timestamp;
 use super::callers::{self, Callers, Counts};
 use crate::stats::meter::PERIOD;
 use crate::text::words::count;
-use crate::wire::vitals::{CallerRefusals, GatewayVitals, Requests};
+use crate::wire::stats::{CallerRefusals, GatewayStats, Requests};
 
 /// The time over which the callers' faults are counted.
 const MINUTE: Duration = Duration::from_secs(60);
-/// Most rows in the vitals of a gateway.
+/// Most rows in the stats of a gateway.
 const ROWS_MAX: usize = 24;
 /// With this many refusals and no success, an app is not served. Fewer can be strangers.
 const REFUSALS_MIN: u64 = 15;
@@ -226,18 +226,18 @@ fn row(((app, operation, outcome), number): (&Key, &u64)) -> Option<Requests> {
 /// Like [`Outcomes::all_refused`], for the [rows](Outcomes::rows) of all gateways together. Each of many
 /// gateways may see only a few requests.
 pub fn all_refused_in<'a>(
-    gateways: impl Iterator<Item = &'a GatewayVitals> + Clone,
+    gateways: impl Iterator<Item = &'a GatewayStats> + Clone,
 ) -> BTreeMap<String, String> {
     let mut runs = Runs::default();
     // Accepted requests are the first that a full list leaves out.
     if gateways
         .clone()
-        .all(|vitals| vitals.requests.len() < ROWS_MAX)
+        .all(|stats| stats.requests.len() < ROWS_MAX)
     {
         runs.add(
             gateways
                 .clone()
-                .flat_map(|vitals| &vitals.requests)
+                .flat_map(|stats| &stats.requests)
                 .map(|row| {
                     (
                         row.app.as_ref(),
@@ -249,7 +249,7 @@ pub fn all_refused_in<'a>(
                 }),
         );
     }
-    let repeats = callers::repeats_in(gateways.flat_map(|vitals| &vitals.callers));
+    let repeats = callers::repeats_in(gateways.flat_map(|stats| &stats.callers));
     runs.causes(&repeats)
 }
 
@@ -454,9 +454,9 @@ mod tests {
         let rows = |outcome, number| {
             let mut outcomes = Outcomes::default();
             outcomes.add(Timestamp(0), publishes(&[("shop", outcome, number)]), |_| 0);
-            GatewayVitals {
+            GatewayStats {
                 requests: outcomes.rows(),
-                ..GatewayVitals::default()
+                ..GatewayStats::default()
             }
         };
         let mut gateways = vec![rows(ErrorCode::BadSignature.into(), 2); 10];

@@ -1,4 +1,4 @@
-//! Makes the list of the busiest channels from the answers of owners and the vitals of gateways.
+//! Makes the list of the busiest channels from the answers of owners and the stats of gateways.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;

@@ -18,7 +18,7 @@ use crate::stats::hot::{Deliveries, ListedChannel};
 use crate::text::words::{count, counted, duration};
 use crate::wire::api::contents::{Members, RecentPublication};
 use crate::wire::api::inspect::Channel;
-use crate::wire::vitals::Trend;
+use crate::wire::stats::Trend;
 
 /// State, delays and latest publications of a channel.
 #[derive(Debug, Serialize, JsonSchema)]

@@ -180,7 +180,7 @@ fn served(
         .or_else(|| gateways::all_refused(seen))
         .or_else(|| (shards.state == State::Unknown).then(|| shards.clone()))
         .or_else(|| gateways::silent(seen))
-        .or_else(|| gateways::without_current_vitals(seen, members))
+        .or_else(|| gateways::without_current_stats(seen, members))
         .or_else(|| evidence::missing_evidence(seen, members))
         .unwrap_or(shards)
 }
@@ -243,8 +243,8 @@ impl Answer {
         Self::unknown(why).with_alert(alerts::BUS_DISCONNECTED)
     }
 
-    /// An answer that depends on the vitals of these processes.
-    fn without_vitals(seen: &ClusterView<'_>, names: &[&str]) -> Self {
+    /// An answer that depends on the stats of these processes.
+    fn without_stats(seen: &ClusterView<'_>, names: &[&str]) -> Self {
         if !seen.has_bus {
             return Self::unknown("No figures arrive without NATS.");
         }

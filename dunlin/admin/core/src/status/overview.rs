@@ -9,13 +9,13 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::events::incidents::{self, Incident};
-use crate::stats::board::{Board, LastVitals, combine};
+use crate::stats::board::{Board, LastStats, combine};
 use crate::stats::meter::{PERIOD, POINTS};
 use crate::status::findings::missed::RECENT;
 use crate::status::findings::{Findings, gateways, slow};
 use crate::status::seen::{ClusterView, Members, drains, is_off_bus, is_stalled};
 use crate::wire::api::inspect::FanoutRow;
-use crate::wire::vitals::{ClientProblems, MemoryVitals, Process, Requests, Trend};
+use crate::wire::stats::{ClientProblems, MemoryStats, Process, Requests, Trend};
 
 mod channels;
 
@@ -78,7 +78,7 @@ pub struct NodeRow {
     pub process: Option<Process>,
     pub published_per_s: Option<f64>,
     pub standby_us: Option<u32>,
-    pub memory: Option<MemoryVitals>,
+    pub memory: Option<MemoryStats>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -134,11 +134,11 @@ impl Overview {
             .filter_map(|heard| heard.fresh()?.delay_p99_us);
         let deliveries = seen.deliveries();
         let listed = board.busy(&deliveries);
-        let delivered = board.gateways.values().filter_map(LastVitals::fresh);
-        let delivered = delivered.map(|vitals| vitals.delivered_per_s);
+        let delivered = board.gateways.values().filter_map(LastStats::fresh);
+        let delivered = delivered.map(|stats| stats.delivered_per_s);
         let published = combine(
             &board.nodes,
-            |vitals| &vitals.published_trend,
+            |stats| &stats.published_trend,
             u32::saturating_add,
         );
         Self {
@@ -153,26 +153,26 @@ impl Overview {
             top_shards: channels::top_shards(seen, &listed),
             delivered_per_s: Figure {
                 now: delivered.reduce(|sum, rate| sum + rate).map(|rate| rate.ceil() as u64),
-                trend: combine(&board.gateways, |vitals| &vitals.delivered_trend, u32::saturating_add),
+                trend: combine(&board.gateways, |stats| &stats.delivered_trend, u32::saturating_add),
             },
             events: incidents::from_journal(seen.journal),
-            apps: board.gateways.values().flat_map(|heard| heard.vitals.apps.clone()).collect(),
+            apps: board.gateways.values().flat_map(|heard| heard.stats.apps.clone()).collect(),
             published_per_s: Figure {
                 now: board.published_per_s().map(|rate| rate.ceil() as u64),
                 trend: published,
             },
             one_copy: Figure {
                 now: members.map(|members| if members.standbys.is_empty() { members.map.rows.len() } else { members.one_copy() } as u64),
-                trend: combine(&board.nodes, |vitals| &vitals.one_copy_trend, u32::max),
+                trend: combine(&board.nodes, |stats| &stats.one_copy_trend, u32::max),
             },
             clients: Figure {
                 now: members.filter(|_| seen.has_bus).map(|_| gateways.values().map(|row| u64::from(row.clients)).sum()),
-                trend: combine(&board.gateways, |vitals| &vitals.clients_trend, u32::saturating_add),
+                trend: combine(&board.gateways, |stats| &stats.clients_trend, u32::saturating_add),
             },
             missed: missed(seen),
             delay_us: Figure {
                 now: delays.max().map(u64::from),
-                trend: combine(&board.gateways, |vitals| &vitals.delay_trend, u32::max),
+                trend: combine(&board.gateways, |stats| &stats.delay_trend, u32::max),
             },
             gateways,
         }
@@ -182,11 +182,11 @@ impl Overview {
 fn missed(seen: &ClusterView<'_>) -> Figure {
     let running = seen.board.gateways.values();
     let mut now: u64 = running
-        .map(|heard| u64::from(heard.vitals.last_hour.missed()))
+        .map(|heard| u64::from(heard.stats.last_hour.missed()))
         .sum();
     let mut trend = combine(
         &seen.board.gateways,
-        |vitals| &vitals.missed_trend,
+        |stats| &stats.missed_trend,
         u32::saturating_add,
     );
     for ended in gateways::ended(seen, RECENT) {
@@ -214,7 +214,7 @@ pub(crate) fn rounded(rate: f64) -> f64 {
     }
 }
 
-fn age_s<T>(heard: &LastVitals<T>) -> Option<u64> {
+fn age_s<T>(heard: &LastStats<T>) -> Option<u64> {
     heard.fresh().is_none().then_some(heard.age.as_secs())
 }
 
@@ -227,7 +227,7 @@ fn note<const N: usize>(notes: [(bool, &str); N]) -> String {
 fn node(seen: &ClusterView<'_>, info: &NodeInfo, slow: &[&str]) -> NodeRow {
     let responds = seen.responds(info);
     let heard = seen.board.nodes.get(&info.name);
-    let vitals = heard.map(|heard| &heard.vitals);
+    let stats = heard.map(|heard| &heard.stats);
     let role = info.role.raft.as_str();
     NodeRow {
         note: note([
@@ -244,8 +244,8 @@ fn node(seen: &ClusterView<'_>, info: &NodeInfo, slow: &[&str]) -> NodeRow {
             ),
             (
                 heard
-                    .and_then(LastVitals::fresh)
-                    .is_some_and(|vitals| vitals.is_paused),
+                    .and_then(LastStats::fresh)
+                    .is_some_and(|stats| stats.is_paused),
                 "waits for a lease",
             ),
             (slow.contains(&info.name.as_str()), "has slow standbys"),
@@ -262,42 +262,42 @@ fn node(seen: &ClusterView<'_>, info: &NodeInfo, slow: &[&str]) -> NodeRow {
         version: info.version.clone(),
         shards: info.shards,
         age_s: heard.and_then(age_s),
-        process: vitals.map(|vitals| vitals.process.clone()),
-        published_per_s: vitals.map(|vitals| rounded(vitals.published_per_s.into())),
-        standby_us: vitals.and_then(|vitals| vitals.standby_p99_us),
-        memory: vitals.and_then(|vitals| vitals.memory.clone()),
+        process: stats.map(|stats| stats.process.clone()),
+        published_per_s: stats.map(|stats| rounded(stats.published_per_s.into())),
+        standby_us: stats.and_then(|stats| stats.standby_p99_us),
+        memory: stats.and_then(|stats| stats.memory.clone()),
     }
 }
 
 fn gateway(seen: &ClusterView<'_>, info: &GatewayInfo, slow: &[&str]) -> GatewayRow {
     let heard = seen.board.gateways.get(&info.name);
-    let vitals = heard.map(|heard| &heard.vitals);
-    let with_outcomes = vitals.filter(|vitals| vitals.clients_max.is_some());
+    let stats = heard.map(|heard| &heard.stats);
+    let with_outcomes = stats.filter(|stats| stats.clients_max.is_some());
     GatewayRow {
         note: note([
             (info.heard_ms >= slow::SILENT_MS, "is silent"),
-            (vitals.is_some_and(|vitals| vitals.drains), "is draining"),
+            (stats.is_some_and(|stats| stats.drains), "is draining"),
             (
-                vitals.is_some_and(|vitals| vitals.not_ready.is_some()),
+                stats.is_some_and(|stats| stats.not_ready.is_some()),
                 "is not ready",
             ),
-            (vitals.is_some_and(|vitals| vitals.is_full), "is full"),
+            (stats.is_some_and(|stats| stats.is_full), "is full"),
             (slow.contains(&info.name.as_str()), "is slow"),
         ]),
         clients: heard
-            .and_then(LastVitals::fresh)
-            .map_or(info.connections, |vitals| vitals.clients),
+            .and_then(LastStats::fresh)
+            .map_or(info.connections, |stats| stats.clients),
         age_s: heard.and_then(age_s),
-        process: vitals.map(|vitals| vitals.process.clone()),
-        delivered_per_s: vitals.map(|vitals| rounded(vitals.delivered_per_s.into())),
-        delay_us: vitals.and_then(|vitals| vitals.delay_p99_us),
-        waiting_bytes: vitals.map(|vitals| vitals.waiting_bytes),
-        last_hour: vitals.map(|vitals| vitals.last_hour),
-        clients_max: vitals.and_then(|vitals| vitals.clients_max),
-        failed: with_outcomes.map(|vitals| vitals.failed),
-        refused: with_outcomes.map(|vitals| vitals.refused),
-        requests: vitals
-            .map(|vitals| vitals.requests.clone())
+        process: stats.map(|stats| stats.process.clone()),
+        delivered_per_s: stats.map(|stats| rounded(stats.delivered_per_s.into())),
+        delay_us: stats.and_then(|stats| stats.delay_p99_us),
+        waiting_bytes: stats.map(|stats| stats.waiting_bytes),
+        last_hour: stats.map(|stats| stats.last_hour),
+        clients_max: stats.and_then(|stats| stats.clients_max),
+        failed: with_outcomes.map(|stats| stats.failed),
+        refused: with_outcomes.map(|stats| stats.refused),
+        requests: stats
+            .map(|stats| stats.requests.clone())
             .unwrap_or_default(),
     }
 }
@@ -314,7 +314,7 @@ fn shards(board: &Board, members: &Members) -> Shards {
             let digit = board
                 .nodes
                 .get(&owner.id)
-                .and_then(|heard| heard.vitals.loads.as_bytes().get(number));
+                .and_then(|heard| heard.stats.loads.as_bytes().get(number));
             levels[number] = digit
                 .and_then(|digit| char::from(*digit).to_digit(36))
                 .unwrap_or(0);

@@ -20,16 +20,16 @@ const NODE_RETURNS: Duration = Duration::from_secs(120);
 const ELECTION: Duration = Duration::from_secs(10);
 /// The longest time between two stops of one rollout.
 const ROLLOUT_PAUSE: Duration = Duration::from_secs(120);
-/// The time in which a new process answers a request for vitals.
-const FIRST_VITALS: Duration = Duration::from_secs(5);
+/// The time in which a new process answers a request for stats.
+const FIRST_STATS: Duration = Duration::from_secs(5);
 
 impl ClusterView<'_> {
     /// Whether a node has handed over its shards, and has fallen silent since. Its next process
-    /// registers before gossip and vitals show it.
+    /// registers before gossip and stats show it.
     pub(crate) fn restarts(&self, node: &NodeInfo) -> bool {
         let is_silent = !self.responds(node) || self.board.node(&node.name).is_none();
         let is_away = node.shards == 0 && self.has_begun_to_drain(node);
-        is_silent && (is_away || self.has_returned(node, FIRST_VITALS))
+        is_silent && (is_away || self.has_returned(node, FIRST_STATS))
     }
 
     /// Whether a node has handed over its last shards within the time of an election.
@@ -75,8 +75,8 @@ impl ClusterView<'_> {
         })
     }
 
-    /// The gateways without current vitals, except those that stop or have only just started.
-    pub(crate) fn gateways_owing_vitals<'m>(&self, members: &'m Members) -> Vec<&'m str> {
+    /// The gateways without current stats, except those that stop or have only just started.
+    pub(crate) fn gateways_owing_stats<'m>(&self, members: &'m Members) -> Vec<&'m str> {
         let owing = members.gateways.iter().filter(|gateway| {
             self.board.gateway(&gateway.name).is_none()
                 && !self.stops(gateway)
@@ -85,21 +85,21 @@ impl ClusterView<'_> {
         owing.map(|gateway| gateway.name.as_str()).collect()
     }
 
-    /// The living processes without current vitals, except those that stop or have only just started.
-    pub(crate) fn owing_vitals<'m>(&self, members: &'m Members) -> Vec<&'m str> {
+    /// The living processes without current stats, except those that stop or have only just started.
+    pub(crate) fn owing_stats<'m>(&self, members: &'m Members) -> Vec<&'m str> {
         let mut names = members.names(|node| {
             self.responds(node)
                 && self.board.node(&node.name).is_none()
                 && !self.restarts(node)
-                && !self.has_event(EventKind::Started, node, FIRST_VITALS)
+                && !self.has_event(EventKind::Started, node, FIRST_STATS)
         });
-        names.extend(self.gateways_owing_vitals(members));
+        names.extend(self.gateways_owing_stats(members));
         names
     }
 
     /// The incarnation of a gateway is the time of its start. Its notice follows when it is ready.
     fn has_just_started(&self, gateway: &GatewayInfo) -> bool {
-        let is_recent = |at: UnixTime| at <= self.now && self.now.since(at) < FIRST_VITALS;
+        let is_recent = |at: UnixTime| at <= self.now && self.now.since(at) < FIRST_STATS;
         let latest_first = self.journal.iter().rev();
         is_recent(UnixTime(gateway.incarnation.0))
             || latest_first

@@ -79,8 +79,8 @@ impl ClusterView<'_> {
         Deliveries::of(self.board, gateways, self.journal)
     }
 
-    /// Whether all living processes have current vitals.
-    pub fn has_all_vitals(&self) -> bool {
+    /// Whether all living processes have current stats.
+    pub fn has_all_stats(&self) -> bool {
         let Ok(members) = self.members else {
             return true;
         };

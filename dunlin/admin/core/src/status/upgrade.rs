@@ -1,7 +1,7 @@
 //! Whether the format of a cluster can be raised: the response of `/admin/upgrade`.
 //!
 //! A process that cannot read the new format would stop working. So every member and every
-//! live gateway has to report that it reads it. A process without current vitals blocks the
+//! live gateway has to report that it reads it. A process without current stats blocks the
 //! step too, because it may return with any version.
 
 use std::collections::BTreeSet;
@@ -10,11 +10,11 @@ use proto::format::Format;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::stats::board::LastVitals;
+use crate::stats::board::LastStats;
 use crate::status::seen::ClusterView;
 use crate::text::words::counted;
-use crate::wire::vitals::Process;
-use crate::wire::vitals::{KEYS_MAX, PendingSettings};
+use crate::wire::stats::Process;
+use crate::wire::stats::{KEYS_MAX, PendingSettings};
 
 /// The formats of a cluster and its processes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -31,7 +31,7 @@ pub struct Upgrade {
     pub effects: Vec<String>,
 }
 
-/// A node or a gateway. Version and format are `None` without current vitals.
+/// A node or a gateway. Version and format are `None` without current stats.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ProcessFormat {
     /// `node` or `gateway`.
@@ -52,14 +52,14 @@ impl Upgrade {
             .members
             .map_err(|why| format!("no node has answered: {why}"))?;
         let nodes = members.nodes.iter().map(|node| {
-            let vitals = seen.board.nodes.get(&node.name).and_then(LastVitals::fresh);
+            let stats = seen.board.nodes.get(&node.name).and_then(LastStats::fresh);
             ProcessFormat::new(
                 "node",
                 node.name.as_str(),
-                vitals.map(|vitals| &vitals.process),
+                stats.map(|stats| &stats.process),
             )
         });
-        // A gateway that has just started sends vitals before its first beat.
+        // A gateway that has just started sends stats before its first beat.
         let heard = seen
             .board
             .gateways
@@ -68,12 +68,8 @@ impl Upgrade {
         let mut gateways: BTreeSet<_> = heard.map(|(name, _)| name).collect();
         gateways.extend(members.gateways.iter().map(|gateway| &gateway.name));
         let gateways = gateways.into_iter().map(|name| {
-            let vitals = seen.board.gateways.get(name).and_then(LastVitals::fresh);
-            ProcessFormat::new(
-                "gateway",
-                name.as_str(),
-                vitals.map(|vitals| &vitals.process),
-            )
+            let stats = seen.board.gateways.get(name).and_then(LastStats::fresh);
+            ProcessFormat::new("gateway", name.as_str(), stats.map(|stats| &stats.process))
         });
         let processes: Vec<_> = nodes.chain(gateways).collect();
         let is_pending = members.format < Format::LATEST;
@@ -115,10 +111,10 @@ impl Upgrade {
 
 /// The keys of nodes that some gateway lacks, and the apps that gain a protocol.
 fn effects(seen: &ClusterView<'_>) -> Vec<String> {
-    let nodes = seen.board.nodes.values().filter_map(LastVitals::fresh);
-    let of_nodes = nodes.filter_map(|vitals| vitals.process.pending.as_ref());
-    let gateways = seen.board.gateways.values().filter_map(LastVitals::fresh);
-    let of_gateways = Vec::from_iter(gateways.map(|vitals| vitals.process.pending.as_ref()));
+    let nodes = seen.board.nodes.values().filter_map(LastStats::fresh);
+    let of_nodes = nodes.filter_map(|stats| stats.process.pending.as_ref());
+    let gateways = seen.board.gateways.values().filter_map(LastStats::fresh);
+    let of_gateways = Vec::from_iter(gateways.map(|stats| stats.process.pending.as_ref()));
     let is_in_force = |key: &&String| {
         let has_key =
             |own: &Option<&PendingSettings>| own.is_some_and(|own| own.keys.contains(key));

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   node ── admin.orders: Request ──▶ one gateway, all gateways, or all processes
-//!        ◀── admin.vitals: Fragment, Fragment, …
+//!        ◀── admin.stats: Fragment, Fragment, …
 //! ```
 //!
 //! The usual permissions at NATS allow both directions, and keep gateways from sending orders.

@@ -1,4 +1,4 @@
-//! The messages of the subjects `admin.watch`, `admin.vitals` and `admin.orders`.
+//! The messages of the subjects `admin.watch`, `admin.stats` and `admin.orders`.
 //!
 //! They are JSON, after a [header](proto::codec::encode_json). Receivers ignore unknown members and
 //! messages, and give missing figures the value zero, so that processes of different releases
@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::entry::{Entry, EventDetails, GatewayEvent};
-use super::vitals::{GatewayVitals, NodeVitals};
+use super::stats::{GatewayStats, NodeStats};
 
 /// Most channels whose delays a gateway measures.
 pub const TRACED_MAX: usize = 32;
@@ -62,7 +62,7 @@ pub enum WatchMessage {
 }
 
 /// What nodes must know of a process without a viewer, to record it as an event. A process
-/// sends it when it changes. A release that does not know it answers with vitals for some seconds.
+/// sends it when it changes. A release that does not know it answers with stats for some seconds.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Notice {
@@ -117,7 +117,7 @@ pub struct Clients {
     pub plain: u32,
     /// Times that clients have missed messages in the last hour.
     pub losses: u32,
-    /// Those of the losses that were [resets](super::vitals::ClientProblems::gaps_reset). Version 0.2.0 does not report it.
+    /// Those of the losses that were [resets](super::stats::ClientProblems::gaps_reset). Version 0.2.0 does not report it.
     #[serde(skip_serializing_if = "is_zero")]
     pub resets: u32,
     /// Gaps in the last hour that answered the cursor of a client, and are not among the losses.
@@ -133,11 +133,11 @@ pub(super) fn is_zero(number: &u32) -> bool {
     *number == 0
 }
 
-/// A request for vitals, repeated once a second while a dashboard is open.
+/// A request for stats, repeated once a second while a dashboard is open.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Watch {
-    /// The sender has no vitals yet, so processes answer at once.
+    /// The sender has no stats yet, so processes answer at once.
     pub first: bool,
     /// Channels whose delays the gateways should measure, the most important first.
     pub channels: Vec<ChannelKey>,
@@ -147,10 +147,10 @@ pub struct Watch {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Report {
-    /// The vitals of a node.
-    Node(NodeId, NodeVitals),
-    /// The vitals of a gateway.
-    Gateway(GatewayId, GatewayVitals),
+    /// The stats of a node.
+    Node(NodeId, NodeStats),
+    /// The stats of a gateway.
+    Gateway(GatewayId, GatewayStats),
     /// A gateway has carried out an order, or failed to.
     Done { id: u64, error: Option<String> },
 }
@@ -207,22 +207,22 @@ mod tests {
     use apps_core::FromGateway;
 
     #[test]
-    fn vitals_of_another_release_are_understood() {
+    fn stats_of_another_release_are_understood() {
         let text = r#"{"gateway":["g1",{"clients":7,"later":true,"last_hour":{"limited":2}}]}"#;
-        let Report::Gateway(name, vitals) = serde_json::from_str(text).unwrap() else {
-            panic!("vitals of a gateway");
+        let Report::Gateway(name, stats) = serde_json::from_str(text).unwrap() else {
+            panic!("stats of a gateway");
         };
         assert_eq!(
-            (name.as_str(), vitals.clients, vitals.last_hour.limited),
+            (name.as_str(), stats.clients, stats.last_hour.limited),
             ("g1", 7, 2)
         );
-        assert_eq!(vitals.process.format, 1);
+        assert_eq!(stats.process.format, 1);
     }
 
     #[test]
     fn a_node_of_an_earlier_release_reports_no_memory() {
-        let vitals: NodeVitals = serde_json::from_str(r#"{"is_paused":true}"#).unwrap();
-        assert_eq!((vitals.is_paused, vitals.memory), (true, None));
+        let stats: NodeStats = serde_json::from_str(r#"{"is_paused":true}"#).unwrap();
+        assert_eq!((stats.is_paused, stats.memory), (true, None));
     }
 
     #[test]
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_of_gateways_are_no_requests_for_vitals_in_either_format() {
+    fn messages_of_gateways_are_no_requests_for_stats_in_either_format() {
         let message = FromGateway::Declare("a".parse().unwrap(), None);
         for (format, text) in [
             (Format::One, r#"[{"declare":["a",null]}]"#),

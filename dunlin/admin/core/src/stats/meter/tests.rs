@@ -24,13 +24,13 @@ fn rates_and_delays_cover_ten_seconds_and_trends_a_quarter_of_an_hour() {
         };
         meter.measure(second(at), &totals);
     }
-    let vitals = meter.vitals;
+    let stats = meter.stats;
     assert_eq!(
-        (vitals.delivered_per_s, vitals.delay_p99_us),
+        (stats.delivered_per_s, stats.delay_p99_us),
         (100.0, Some(100_000))
     );
-    assert_eq!(vitals.delay_trend[88..], [990, 100_000]);
-    assert_eq!(vitals.clients_trend[..2], [110, 120]);
+    assert_eq!(stats.delay_trend[88..], [990, 100_000]);
+    assert_eq!(stats.clients_trend[..2], [110, 120]);
 }
 
 #[test]
@@ -41,7 +41,7 @@ fn a_gap_is_reported_for_an_hour() {
     for at in 0..4_000 {
         totals.troubles.gaps_expired = u32::from(at >= 3);
         meter.measure(second(at), &totals);
-        if meter.vitals.last_hour.gaps_expired == 1 {
+        if meter.stats.last_hour.gaps_expired == 1 {
             reported.push(at);
         }
     }
@@ -53,13 +53,13 @@ fn a_refusal_is_reported_for_ten_seconds_and_an_eviction_for_ten_minutes() {
     let mut meter = NodeMeter::default();
     let (mut refusing, mut evicting) = (Vec::new(), Vec::new());
     for at in 0..700_u64 {
-        let totals = MemoryVitals {
+        let totals = MemoryStats {
             evicted_bytes: u64::from(at >= 3),
             refusals: u64::from(at >= 3),
-            ..MemoryVitals::default()
+            ..MemoryStats::default()
         };
         meter.measure_memory(second(at), totals);
-        let memory = meter.vitals.memory.as_ref().unwrap();
+        let memory = meter.stats.memory.as_ref().unwrap();
         refusing.extend((memory.refusals == 1).then_some(at));
         evicting.extend((memory.evicted_bytes == 1).then_some(at));
     }
@@ -79,7 +79,7 @@ fn the_load_of_a_shard_is_one_digit() {
     };
     meter.measure_shards(second(0), &shards([50, 0, 7]));
     meter.measure_shards(second(10), &shards([51, 1_000, 7]));
-    assert_eq!(meter.vitals.loads, "010a");
+    assert_eq!(meter.stats.loads, "010a");
 }
 
 #[test]
@@ -111,7 +111,7 @@ fn refusals_of_a_full_gateway_form_periods_that_last_an_hour() {
     let mut periods = |at, refused| {
         totals.refused_full += refused;
         meter.measure(second(at), &totals);
-        meter.vitals.full_periods.clone()
+        meter.stats.full_periods.clone()
     };
     assert_eq!(periods(0, 0), []);
     assert_eq!(periods(10, 3), [(0, 0)]);
@@ -153,6 +153,6 @@ fn a_crash_confirms_only_the_unknown_epochs_that_follow_it_soon() {
                 ..Default::default()
             },
         );
-        assert_eq!(meter.vitals.last_hour.without_unknown_epochs().losses(), 3);
+        assert_eq!(meter.stats.last_hour.without_unknown_epochs().losses(), 3);
     }
 }

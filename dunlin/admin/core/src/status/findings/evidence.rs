@@ -12,7 +12,7 @@ use crate::text::words::list;
 pub(super) fn missing_evidence(seen: &ClusterView<'_>, members: &Members) -> Option<Answer> {
     let (mut reports, mut has_older) = (Vec::new(), false);
     for (name, heard) in &seen.board.gateways {
-        match heard.fresh().map(|vitals| &vitals.probes) {
+        match heard.fresh().map(|stats| &stats.probes) {
             Some(Some(evidence)) => reports.push((name.as_str(), evidence)),
             Some(None) => has_older = true,
             None => {}

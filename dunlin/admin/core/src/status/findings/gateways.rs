@@ -14,7 +14,7 @@ use crate::status::seen::{ClusterView, Members};
 use crate::text::words::{ago, counted, names_or_count, omitted_names};
 use crate::wire::entry::GatewayEvent;
 use crate::wire::messages::Clients;
-use crate::wire::vitals::GatewayVitals;
+use crate::wire::stats::GatewayStats;
 
 /// For how long a gateway that has fallen silent may still have clients that wait for it.
 const DOUBT: Duration = Duration::from_secs(20);
@@ -84,23 +84,23 @@ pub(super) fn without_room(seen: &ClusterView<'_>, members: &Members) -> Option<
         let why = "No gateway is running. Clients and backends cannot connect.";
         return no(why.into(), "Start one, or check that it reaches NATS.");
     }
-    // A gateway without vitals is not known to be ready, nor to be unready.
-    let vitals: Option<Vec<_>> = running
+    // A gateway without stats is not known to be ready, nor to be unready.
+    let stats: Option<Vec<_>> = running
         .map(|gateway| Some((&gateway.name, seen.board.gateway(&gateway.name)?)))
         .collect();
-    let vitals = vitals?;
-    let mut ready = vitals
+    let stats = stats?;
+    let mut ready = stats
         .iter()
-        .filter(|(_, vitals)| !vitals.drains && vitals.not_ready.is_none());
+        .filter(|(_, stats)| !stats.drains && stats.not_ready.is_none());
     if ready.clone().next().is_none() {
-        let (name, vitals) = vitals.first()?;
-        let cause = vitals.not_ready.as_deref().unwrap_or("it is stopping");
+        let (name, stats) = stats.first()?;
+        let cause = stats.not_ready.as_deref().unwrap_or("it is stopping");
         return no(
             format!("No gateway is ready. {name}: {cause}."),
             "Start another one, or read its log.",
         );
     }
-    if ready.all(|(_, vitals)| vitals.is_full) {
+    if ready.all(|(_, stats)| stats.is_full) {
         let why = "All gateways are full. New clients are refused.";
         return no(why.into(), "Add a gateway, or raise connections_max.");
     }
@@ -143,11 +143,11 @@ pub(super) fn silent(seen: &ClusterView<'_>) -> Option<Answer> {
 /// compares the most since then with the fewest in the minute before.
 fn arrived_clients(seen: &ClusterView<'_>, time: Duration) -> u64 {
     let points = |time: Duration| (time.as_secs() / PERIOD.as_secs()) as usize;
-    let arrived = |vitals: &GatewayVitals| {
+    let arrived = |stats: &GatewayStats| {
         // Before its start, a gateway had no clients.
-        let trend = vitals.clients_trend.iter().rev().chain(repeat(&0));
+        let trend = stats.clients_trend.iter().rev().chain(repeat(&0));
         let since = trend.clone().take(points(time));
-        let most = since.copied().fold(vitals.clients, u32::max);
+        let most = since.copied().fold(stats.clients, u32::max);
         let before = trend.skip(points(time) + 1).take(points(BEFORE)).min();
         u64::from(most.saturating_sub(before.copied().unwrap_or(0)))
     };
@@ -177,12 +177,12 @@ pub(super) fn without_beats<'m>(
     })
 }
 
-/// A gateway without vitals gives no evidence, whether or not it sends beats.
-pub(super) fn without_current_vitals(seen: &ClusterView<'_>, members: &Members) -> Option<Answer> {
-    let names = seen.gateways_owing_vitals(members);
+/// A gateway without stats gives no evidence, whether or not it sends beats.
+pub(super) fn without_current_stats(seen: &ClusterView<'_>, members: &Members) -> Option<Answer> {
+    let names = seen.gateways_owing_stats(members);
     (!names.is_empty()).then(|| match without_beats(seen, members) {
         Some((_, cause)) => Answer::unknown(cause),
-        None => Answer::without_vitals(seen, &names),
+        None => Answer::without_stats(seen, &names),
     })
 }
 

@@ -3,7 +3,7 @@
 use super::{Answer, State};
 use crate::status::seen::{ClusterView, Members};
 use crate::text::words::mebibytes;
-use crate::wire::vitals::MemoryVitals;
+use crate::wire::stats::MemoryStats;
 
 /// The pinned part of its budget at which a node refuses requests.
 const REFUSES_AT_PERCENT: u64 = 80;
@@ -18,7 +18,7 @@ pub(super) fn lack_of_room(seen: &ClusterView<'_>, members: &Members) -> Option<
     let nodes: Vec<_> = holders
         .filter_map(|node| Some((&node.name, seen.board.node(&node.name)?.memory.as_ref()?)))
         .collect();
-    let exceeds = |bytes: fn(&MemoryVitals) -> u64, percent: u64, result: &str| {
+    let exceeds = |bytes: fn(&MemoryStats) -> u64, percent: u64, result: &str| {
         let mut budgeted = nodes.iter().filter(|(_, memory)| memory.budget_bytes > 0);
         budgeted.find_map(|(name, memory)| {
             let rest = nodes.iter().filter(|(other, _)| other != name);
@@ -40,7 +40,7 @@ pub(super) fn lack_of_room(seen: &ClusterView<'_>, members: &Members) -> Option<
     Some(Answer::new(State::Bad, "No", why))
 }
 
-fn used_bytes(memory: &MemoryVitals) -> u64 {
+fn used_bytes(memory: &MemoryStats) -> u64 {
     memory
         .used_bytes
         .values()

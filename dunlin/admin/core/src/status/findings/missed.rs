@@ -12,7 +12,7 @@ use super::{Answer, State, alerts};
 use crate::status::problems::Problem;
 use crate::status::seen::{ClusterView, Members};
 use crate::text::words::{ago, channel, counted, list, names_or_count, shards};
-use crate::wire::vitals::ClientProblems;
+use crate::wire::stats::ClientProblems;
 
 pub(crate) const RECENT: Duration = Duration::from_secs(3_600);
 /// Losses within this time count as one.
@@ -36,7 +36,7 @@ pub(super) fn missed(seen: &ClusterView<'_>, members: &Members, problems: &[Prob
         problems.map(move |problem| Answer::of_problem(say, problem))
     };
     let ended = ended(seen, RECENT);
-    let unheard = seen.gateways_owing_vitals(members);
+    let unheard = seen.gateways_owing_stats(members);
     let is_unknown = !unheard.is_empty() || !seen.has_bus;
     let explains_resets = explains_resets(seen, members);
     let state_lost = state_lost(seen);
@@ -53,7 +53,7 @@ pub(super) fn missed(seen: &ClusterView<'_>, members: &Members, problems: &[Prob
     all.extend(locked_out(seen, &ended));
     all.extend(interrupted_clients(seen, &ended, true));
     all.extend(losses_of_ended);
-    all.extend(is_unknown.then(|| Answer::without_vitals(seen, &unheard)));
+    all.extend(is_unknown.then(|| Answer::without_stats(seen, &unheard)));
     all.extend(interrupted_clients(seen, &ended, false));
     // A phone without a network does this by itself, so nothing has to be done.
     all.extend(of_gateways(seen, |troubles| troubles.plain_slow).map(|(names, clients)| {
@@ -162,9 +162,9 @@ fn gaps(
     let unconfirmed = |troubles: &ClientProblems| unexplained(troubles) - certain(troubles);
     let answer = |state, say, first: &str, count: &dyn Fn(&ClientProblems) -> u32| {
         let (names, gaps) = of_gateways(seen, count)?;
-        let gateways = seen.board.gateways.values().map(|heard| &heard.vitals);
-        let mut affected = gateways.filter(|vitals| count(&vitals.last_hour) > 0);
-        let example = affected.find_map(|vitals| vitals.gap_in.as_ref());
+        let gateways = seen.board.gateways.values().map(|heard| &heard.stats);
+        let mut affected = gateways.filter(|stats| count(&stats.last_hour) > 0);
+        let example = affected.find_map(|stats| stats.gap_in.as_ref());
         let example = example.map(|key| format!(", for example in {}", channel(key)));
         let (gaps, example) = (counted(gaps, "gap"), example.unwrap_or_default());
         let why = format!("{first}. {names} announced {gaps} in the last hour{example}.");
@@ -189,7 +189,7 @@ fn of_gateways(
 ) -> Option<(String, u64)> {
     let gateways = seen.board.gateways.iter();
     let counts =
-        gateways.map(|(name, heard)| (name.as_str(), u64::from(count(&heard.vitals.last_hour))));
+        gateways.map(|(name, heard)| (name.as_str(), u64::from(count(&heard.stats.last_hour))));
     let (names, counts): (Vec<_>, Vec<_>) = counts.filter(|(_, count)| *count > 0).unzip();
     (!names.is_empty()).then(|| (list(&names), counts.iter().sum()))
 }
@@ -225,8 +225,8 @@ fn interrupted_clients(
 
 /// The clients of gateways that have ended, if other gateways or their app were full when these clients came.
 fn locked_out(seen: &ClusterView<'_>, ended: &[EndedGateway<'_>]) -> Option<Answer> {
-    let vitals = seen.board.gateways.values().map(|heard| &heard.vitals);
-    let periods = vitals.flat_map(|vitals| &vitals.full_periods);
+    let stats = seen.board.gateways.values().map(|heard| &heard.stats);
+    let periods = stats.flat_map(|stats| &stats.full_periods);
     let met_full_gateways = |gateway: &&EndedGateway<'_>| {
         let age_s = seen.now.since(gateway.at).as_secs();
         let overlaps = |&(first_s, last_s): &(u32, u32)| {

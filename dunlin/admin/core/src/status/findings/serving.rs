@@ -21,11 +21,11 @@ fn voters(seen: &ClusterView<'_>, members: &Members) -> (usize, usize) {
 pub(super) fn served(seen: &ClusterView<'_>, members: &Members) -> Answer {
     let silent = seen.silent(members);
     // Gossip gives up dead nodes one after another. Without a leader, the first one is enough
-    // to count the others by their vitals.
-    let counts_vitals = seen.has_bus && !members.has_leader() && !silent.is_empty();
+    // to count the others by their stats.
+    let counts_stats = seen.has_bus && !members.has_leader() && !silent.is_empty();
     let is_missing = |node: &NodeInfo| {
-        let has_vitals = node.name.as_str() == seen.by || seen.board.node(&node.name).is_some();
-        !seen.responds(node) || counts_vitals && !has_vitals
+        let has_stats = node.name.as_str() == seen.by || seen.board.node(&node.name).is_some();
+        !seen.responds(node) || counts_stats && !has_stats
     };
     let responding = members.names(|node| votes(node) && !is_missing(node)).len();
     let voters = members.names(votes).len();
@@ -76,7 +76,7 @@ pub(super) fn served(seen: &ClusterView<'_>, members: &Members) -> Answer {
     let paused = members.names(|node| {
         seen.board
             .node(&node.name)
-            .is_some_and(|vitals| vitals.is_paused)
+            .is_some_and(|stats| stats.is_paused)
     });
     if !paused.is_empty() {
         let why = format!("Shards of {} are waiting for a lease.", list(&paused));
@@ -152,7 +152,7 @@ pub(super) fn restart(seen: &ClusterView<'_>, members: &Members, served: &Answer
         let why = format!("{} {} moving to another node.", shards(moving), are(moving));
         return Answer::new(State::Wait, "Not yet", why);
     }
-    // A stop looks like a drain until the vitals of the node cease.
+    // A stop looks like a drain until the stats of the node cease.
     let leaving = members.names(|node| seen.has_just_stopped(node) && !seen.restarts(node));
     if !leaving.is_empty() {
         let why = format!("{} may be stopping.", list(&leaving));
@@ -170,8 +170,8 @@ pub(super) fn restart(seen: &ClusterView<'_>, members: &Members, served: &Answer
         return answer;
     }
     let misconfigured = members.names(|node| {
-        let vitals = seen.board.node(&node.name);
-        let mut conditions = vitals.iter().flat_map(|vitals| &vitals.conditions);
+        let stats = seen.board.node(&node.name);
+        let mut conditions = stats.iter().flat_map(|stats| &stats.conditions);
         conditions.any(|condition| condition.name == "config_rejected")
     });
     if !misconfigured.is_empty() {

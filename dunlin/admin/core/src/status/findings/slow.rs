@@ -7,7 +7,7 @@ use crate::stats::meter::PERIOD;
 use crate::status::problems::Problem;
 use crate::status::seen::{ClusterView, Members, is_off_bus};
 use crate::text::words::{are, channel, counted, duration, list, names_or_count, omitted_names};
-use crate::wire::vitals::Trend;
+use crate::wire::stats::Trend;
 
 /// A gateway that has been silent for longer is reported, in milliseconds.
 pub(crate) const SILENT_MS: u64 = 2_000;
@@ -56,7 +56,7 @@ pub(super) fn slow(seen: &ClusterView<'_>, members: &Members, problems: &[Proble
     };
     let (of_nodes, of_gateways) = (("One node", "Some nodes"), ("One gateway", "Some gateways"));
     if !seen.has_bus {
-        return Answer::without_vitals(seen, &[]);
+        return Answer::without_stats(seen, &[]);
     }
     let off_bus = members.names(is_off_bus);
     if !off_bus.is_empty() {
@@ -124,9 +124,9 @@ pub(super) fn slow(seen: &ClusterView<'_>, members: &Members, problems: &[Proble
     if !names.is_empty() {
         return bad(&names, of_gateways, takes(&names, "gateway", delay));
     }
-    let unheard = seen.owing_vitals(members);
+    let unheard = seen.owing_stats(members);
     if !unheard.is_empty() {
-        return Answer::without_vitals(seen, &unheard);
+        return Answer::without_stats(seen, &unheard);
     }
     let delays = seen
         .board
@@ -148,12 +148,7 @@ pub(super) fn slow(seen: &ClusterView<'_>, members: &Members, problems: &[Proble
     };
     let gateways = seen.board.gateways.iter();
     let (names, clients): (Vec<_>, Vec<_>) = gateways
-        .map(|(name, heard)| {
-            (
-                name.as_str(),
-                u64::from(heard.vitals.last_hour.slow_clients),
-            )
-        })
+        .map(|(name, heard)| (name.as_str(), u64::from(heard.stats.last_hour.slow_clients)))
         .filter(|(_, clients)| *clients > 0)
         .unzip();
     if !names.is_empty() {

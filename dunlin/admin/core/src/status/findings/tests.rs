@@ -5,7 +5,7 @@ use super::State::{Bad, Good, Unknown, Wait};
 use super::*;
 use crate::status::channel::ChannelFindings;
 use crate::text::words::{duration, list, shards};
-use crate::wire::vitals::MemoryVitals;
+use crate::wire::stats::MemoryStats;
 use crate::world::{World, before, busy, event, key};
 
 mod truth;
@@ -230,11 +230,11 @@ fn restart_with(nodes: u16, history_mib: u64, pinned_mib: u64) -> (State, String
     let mut world = World::new(nodes, 1);
     let used = [("history", history_mib), ("keys", pinned_mib)];
     for number in 1..=nodes {
-        world.node(&format!("n{number}")).memory = Some(MemoryVitals {
+        world.node(&format!("n{number}")).memory = Some(MemoryStats {
             budget_bytes: 100 << 20,
             used_bytes: used.map(|(kind, mib)| (kind.to_owned(), mib << 20)).into(),
             pinned_bytes: pinned_mib << 20,
-            ..MemoryVitals::default()
+            ..MemoryStats::default()
         });
     }
     let findings = Findings::of(&world.seen());
@@ -462,7 +462,7 @@ fn a_silent_gateway_is_named() {
 }
 
 #[test]
-fn a_gateway_without_vitals_is_not_known_to_serve_before_it_is_declared_dead() {
+fn a_gateway_without_stats_is_not_known_to_serve_before_it_is_declared_dead() {
     for heard_ms in [100, 1_500, 2_500] {
         let mut world = World::new(3, 2);
         world.pass(3, "g2");

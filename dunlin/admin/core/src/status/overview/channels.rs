@@ -16,7 +16,7 @@ use crate::status::channel;
 use crate::status::seen::ClusterView;
 use crate::text::words;
 use crate::wire::api::inspect::{ChannelName, FanoutRow, ShardFanout};
-use crate::wire::vitals::ShardVitals;
+use crate::wire::stats::ShardStats;
 
 /// Most shards in the list of those with most deliveries.
 const SHARDS_MAX: usize = 20;
@@ -71,16 +71,14 @@ impl ChannelName {
 impl ShardFanout {
     /// `None`: the owner has not reported this shard.
     pub fn of(board: &Board, owner: &NodeId, shard: ShardId) -> Option<Self> {
-        let vitals = board.node(owner)?.shards.as_ref()?;
-        let counts = vitals.counts.iter().find(|(its, ..)| *its == shard);
-        let counts = counts
-            .copied()
-            .or((!vitals.is_cut).then_some((shard, 0, 0)));
-        Some(Self::new(vitals, &counts?))
+        let stats = board.node(owner)?.shards.as_ref()?;
+        let counts = stats.counts.iter().find(|(its, ..)| *its == shard);
+        let counts = counts.copied().or((!stats.is_cut).then_some((shard, 0, 0)));
+        Some(Self::new(stats, &counts?))
     }
 
-    fn new(vitals: &ShardVitals, &(_, publications, deliveries): &(ShardId, u64, u64)) -> Self {
-        let per_s = |count| rounded(count as f64 / vitals.seconds.max(1.0));
+    fn new(stats: &ShardStats, &(_, publications, deliveries): &(ShardId, u64, u64)) -> Self {
+        let per_s = |count| rounded(count as f64 / stats.seconds.max(1.0));
         Self {
             publications_per_s: per_s(publications),
             deliveries_per_s: per_s(deliveries),
@@ -158,12 +156,12 @@ pub fn largest(board: &Board, deliveries: &Deliveries) -> Vec<FanoutRow> {
 pub(super) fn top_shards(seen: &ClusterView<'_>, listed: &[ListedChannel]) -> Vec<ShardRow> {
     let mut all = Vec::new();
     for (node, heard) in &seen.board.nodes {
-        let Some(vitals) = heard.fresh().and_then(|vitals| vitals.shards.as_ref()) else {
+        let Some(stats) = heard.fresh().and_then(|stats| stats.shards.as_ref()) else {
             continue;
         };
         let is_owned = |shard| seen.members.is_ok_and(|all| all.owner(shard) == Some(node));
-        let owned = vitals.counts.iter().filter(|(shard, ..)| is_owned(*shard));
-        all.extend(owned.map(|counts| (counts.0, node, ShardFanout::new(vitals, counts))));
+        let owned = stats.counts.iter().filter(|(shard, ..)| is_owned(*shard));
+        all.extend(owned.map(|counts| (counts.0, node, ShardFanout::new(stats, counts))));
     }
     all.retain(|(.., fanout)| fanout.publications_per_s + fanout.deliveries_per_s > 0.0);
     all.sort_by(|(.., this), (.., other)| {

@@ -10,21 +10,21 @@ fn the_stream_of_a_large_cluster_is_bounded() {
     let mut world = World::with_shards(30, 100, 1_024);
     let mut state = |turn: u32| {
         for (name, heard) in &mut world.board.nodes {
-            let vitals = &mut heard.vitals;
-            vitals.busy = (0..8)
+            let stats = &mut heard.stats;
+            stats.busy = (0..8)
                 .map(|n| busy(key(&format!("{name}-{n:0190}")), 900.0 + f64::from(turn)))
                 .collect();
-            vitals.loads = format!("{turn}9").repeat(512);
-            (vitals.published_per_s, vitals.standby_p99_us) =
+            stats.loads = format!("{turn}9").repeat(512);
+            (stats.published_per_s, stats.standby_p99_us) =
                 (30_000.0 + turn as f32, Some(1_000 + turn));
-            (vitals.process.cpu_percent, vitals.published_trend) =
+            (stats.process.cpu_percent, stats.published_trend) =
                 (100 + turn, vec![30_000 + turn; 90]);
         }
         for heard in world.board.gateways.values_mut() {
-            let vitals = &mut heard.vitals;
-            (vitals.clients, vitals.delivered_per_s) = (100_000 + turn, 900_000.0 + turn as f32);
-            (vitals.delay_p99_us, vitals.process.cpu_percent) = (Some(9_000 + turn), 300 + turn);
-            vitals.clients_trend = vec![100_000 + turn; 90];
+            let stats = &mut heard.stats;
+            (stats.clients, stats.delivered_per_s) = (100_000 + turn, 900_000.0 + turn as f32);
+            (stats.delay_p99_us, stats.process.cpu_percent) = (Some(9_000 + turn), 300 + turn);
+            stats.clients_trend = vec![100_000 + turn; 90];
         }
         json!(Overview::of(&world.seen()))
     };

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::wire::admin_request::MissingPeer;
-use crate::wire::vitals::Requests;
+use crate::wire::stats::Requests;
 
 /// Most apps of a page.
 pub const APPS_PER_PAGE: usize = 100;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use admin_core::stats::outcomes::Outcomes;
-use admin_core::wire::vitals::{ClientProblems, GatewayVitals};
+use admin_core::wire::stats::{ClientProblems, GatewayStats};
 use gateway_core::gaps::GapKind;
 use gateway_core::prober::Record;
 use proto::condition::{Depth, Impact, Kind, Register};
@@ -21,7 +21,7 @@ const FAILING: &Kind = &Kind::new(
 );
 
 #[derive(Debug, Default)]
-pub(super) struct Vitals {
+pub(super) struct Stats {
     pub(super) probes: Record,
     pub(super) problems: ClientProblems,
     tally: Tally,
@@ -29,7 +29,7 @@ pub(super) struct Vitals {
     added_at: Option<Timestamp>,
 }
 
-impl Vitals {
+impl Stats {
     pub(super) fn count_publish(&mut self, error: Option<ErrorCode>) {
         let outcome = error.map_or(Outcome::ACCEPTED, Outcome::from);
         self.tally.count((None, Operation::Publish, outcome), None);
@@ -72,7 +72,7 @@ impl Vitals {
         }
     }
 
-    pub(super) fn report(&self, now: Timestamp, channels_behind: usize) -> GatewayVitals {
+    pub(super) fn report(&self, now: Timestamp, channels_behind: usize) -> GatewayStats {
         let mut causes: BTreeMap<_, _> = self.outcomes.causes(Verdict::Failed);
         // All connections here are noise. Publishes are real, and an old format can refuse them.
         let refused = self.outcomes.causes(Verdict::Refused);
@@ -89,13 +89,13 @@ impl Vitals {
         causes.extend((channels_behind > 0).then(|| (String::new(), "behind".into())));
         let mut register = Register::new();
         register.replace(now, FAILING, &causes);
-        GatewayVitals {
+        GatewayStats {
             probes: Some(self.probes.evidence(now)),
             conditions: register.conditions(now),
             last_hour: self.problems,
             requests: self.outcomes.rows(),
             callers: self.outcomes.callers(now),
-            ..GatewayVitals::default()
+            ..GatewayStats::default()
         }
     }
 }

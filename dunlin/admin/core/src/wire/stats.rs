@@ -20,10 +20,10 @@ use serde::{Deserialize, Serialize};
 use super::entry::Entry;
 use super::messages::is_zero;
 
-/// Most busy channels in the vitals of a node.
+/// Most busy channels in the stats of a node.
 pub const BUSY_MAX: usize = 8;
 
-/// Most apps in the vitals of a gateway.
+/// Most apps in the stats of a gateway.
 pub const APPS_MAX: usize = 16;
 
 /// One value for every ten seconds of the last 15 minutes, the latest last.
@@ -63,7 +63,7 @@ impl Default for Process {
 /// What a node reports. Rates and delays cover the last ten seconds.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct NodeVitals {
+pub struct NodeStats {
     pub process: Process,
     pub published_per_s: f32,
     /// Time until a standby confirms. `None` without publications.
@@ -86,7 +86,7 @@ pub struct NodeVitals {
     /// Of the whole cluster.
     pub one_copy_trend: Trend,
     /// `None` from a release without a memory budget.
-    pub memory: Option<MemoryVitals>,
+    pub memory: Option<MemoryStats>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub conditions: Vec<Condition>,
     /// From the leader, for gateways, which record none: the latest events of gateways and outages.
@@ -98,14 +98,14 @@ pub struct NodeVitals {
     pub failures: Vec<Entry>,
     /// `None` from a release that does not report it.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub shards: Option<ShardVitals>,
+    pub shards: Option<ShardStats>,
 }
 
 /// The shards of a node in about the last minute. Gateways report deliveries some seconds late, so
 /// in a shorter time they would not belong to the publications.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct ShardVitals {
+pub struct ShardStats {
     pub seconds: f64,
     /// The publications and the deliveries of each shard that has had any.
     pub counts: Vec<(ShardId, u64, u64)>,
@@ -113,10 +113,10 @@ pub struct ShardVitals {
     pub is_cut: bool,
 }
 
-impl ShardVitals {
+impl ShardStats {
     /// Drops the quietest shards until the rest leaves room for the other figures.
     pub fn fit(&mut self, limit: PayloadLimit) {
-        while !fits_vitals(self, limit) {
+        while !fits_stats(self, limit) {
             self.is_cut = true;
             self.counts
                 .sort_by_key(|(_, publications, deliveries)| Reverse((*deliveries, *publications)));
@@ -125,15 +125,16 @@ impl ShardVitals {
     }
 }
 
-/// Whether a part of the vitals takes at most a quarter of a message.
-fn fits_vitals(part: &impl Serialize, limit: PayloadLimit) -> bool {
+/// Whether a part of the stats takes at most a quarter of a message.
+fn fits_stats(part: &impl Serialize, limit: PayloadLimit) -> bool {
     serde_json::to_vec(part).map_or(0, |bytes| bytes.len()) <= limit.message() / 4
 }
 
 /// The memory of a node's shards.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-pub struct MemoryVitals {
+#[schemars(rename = "MemoryVitals")]
+pub struct MemoryStats {
     /// 0: there is no budget.
     pub budget_bytes: u64,
     /// By kind, as in `dunlin_memory_used_bytes`. Kinds without bytes are left out.
@@ -153,7 +154,7 @@ pub struct MemoryVitals {
 /// What a gateway reports. Rates and delays cover the last ten seconds.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct GatewayVitals {
+pub struct GatewayStats {
     pub process: Process,
     pub apps: Vec<AppId>,
     pub drains: bool,
@@ -199,7 +200,7 @@ pub struct GatewayVitals {
     pub delivered_trend: Trend,
     /// `None` from a release that does not report it.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub deliveries: Option<DeliveryVitals>,
+    pub deliveries: Option<DeliveryStats>,
 }
 
 /// The requests of one app that have one outcome.
@@ -305,7 +306,7 @@ pub const LARGEST_MAX: usize = 10;
 /// What a gateway reports about its channels.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct DeliveryVitals {
+pub struct DeliveryStats {
     /// The length of the period, which ends now. So a single post is in the lists of all gateways at
     /// the same time. 0 at the start.
     pub period_ms: u64,
@@ -333,10 +334,10 @@ pub struct DeliveredChannel {
     pub subscribers: u32,
 }
 
-impl DeliveryVitals {
+impl DeliveryStats {
     /// Drops the lightest channels until the rest leaves room for the other figures.
     pub fn fit(mut self, limit: PayloadLimit) -> Self {
-        while !fits_vitals(&self, limit) {
+        while !fits_stats(&self, limit) {
             self.is_cut = true;
             self.channels.truncate(self.channels.len() / 2);
             self.largest.truncate(self.largest.len() / 2);
