@@ -124,7 +124,10 @@ async fn shard(call: Call) -> Result<ShardDetails, EarlyResponse> {
     };
     let figures = admin.with_view(|seen| {
         let busiest = BusiestChannels::of(seen, answers, selection);
-        (ShardFanout::of(seen.board, owner, shard), busiest.channels)
+        (
+            ShardFanout::of(seen.stats_cache, owner, shard),
+            busiest.channels,
+        )
     });
     let (fanout, busiest) = figures.await;
     Ok(ShardDetails {

@@ -85,9 +85,13 @@ async fn channel(call: Call) -> Result<ChannelDetails, EarlyResponse> {
         Answer::Channel(info) => info,
         other => return Err(unanswered(other).into()),
     };
-    let findings = admin.with_view(|seen| ChannelFindings::of(seen.board, &key, &info.owner.id));
+    let findings =
+        admin.with_view(|seen| ChannelFindings::of(seen.stats_cache, &key, &info.owner.id));
     let findings = findings.await;
-    admin.watcher.board().open(Timestamp::now(), key.clone());
+    admin
+        .watcher
+        .stats_cache()
+        .open(Timestamp::now(), key.clone());
     let latest = match answer(&admin, Question::Latest { key }).await {
         Answer::Latest(excerpts) => {
             let now = UnixTime::now();

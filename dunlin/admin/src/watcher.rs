@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use admin_core::events::journal::Journal;
-use admin_core::stats::board::Board;
+use admin_core::stats::cache::StatsCache;
 use admin_core::status::overview::Overview;
 use admin_core::status::patch;
 use admin_core::status::seen::{ClusterView, Members};
@@ -36,7 +36,7 @@ pub(super) const VIEWERS_MAX: usize = 16;
 /// What the viewers of one process share.
 #[derive(Debug, Default)]
 pub struct Watcher {
-    board: Mutex<Board>,
+    stats_cache: Mutex<StatsCache>,
     frames: watch::Sender<Option<Arc<Frame>>>,
     /// Whether the first stats have had time to arrive.
     is_warm: watch::Sender<bool>,
@@ -69,8 +69,10 @@ fn event(kind: &str, data: &Value) -> Bytes {
 }
 
 impl Watcher {
-    pub(super) fn board(&self) -> MutexGuard<'_, Board> {
-        self.board.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn stats_cache(&self) -> MutexGuard<'_, StatsCache> {
+        self.stats_cache
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     fn wanted_at(&self) -> MutexGuard<'_, Option<Timestamp>> {
@@ -87,7 +89,7 @@ impl Watcher {
             return false;
         }
         *wanted_at = None;
-        *self.board() = Board::default();
+        *self.stats_cache() = StatsCache::default();
         self.frames.send_replace(None);
         self.is_warm.send_replace(false);
         true
@@ -124,7 +126,7 @@ async fn run(admin: Admin) {
     }
 }
 
-/// Asks for stats and puts them on the board, as long as they are wanted.
+/// Asks for stats and puts them into the cache, as long as they are wanted.
 async fn collect(admin: &Admin) {
     let mut reports = admin.relay.subscribe(Address::Stats).await;
     let mut ticks = interval(PERIOD);
@@ -132,12 +134,12 @@ async fn collect(admin: &Admin) {
     let mut first = true;
     loop {
         tokio::select! {
-            report = reports.next() => admin.watcher.board().receive(Timestamp::now(), report),
+            report = reports.next() => admin.watcher.stats_cache().receive(Timestamp::now(), report),
             _ = ticks.tick() => {
                 if admin.watcher.should_end() {
                     return;
                 }
-                let channels = admin.watcher.board().tick(Timestamp::now());
+                let channels = admin.watcher.stats_cache().tick(Timestamp::now());
                 admin.relay.send(Address::Watch, &Watch { first, channels });
                 first = false;
             }
@@ -201,8 +203,8 @@ impl NodeAnswers {
         );
         let mut journal = admin.journal.borrow().clone();
         if admin.role == Role::Gateway {
-            let board = admin.watcher.board();
-            let mut lists = board
+            let stats_cache = admin.watcher.stats_cache();
+            let mut lists = stats_cache
                 .nodes
                 .values()
                 .filter_map(|heard| Some(&heard.fresh()?.events));
@@ -248,8 +250,8 @@ impl NodeAnswers {
             }
         };
         if admin.role == Role::Gateway {
-            let board = admin.watcher.board();
-            for stats in board.nodes.values().filter_map(|heard| heard.fresh()) {
+            let stats_cache = admin.watcher.stats_cache();
+            for stats in stats_cache.nodes.values().filter_map(|heard| heard.fresh()) {
                 journal.merge(&stats.failures);
             }
         }
@@ -264,7 +266,7 @@ impl NodeAnswers {
             members: self.members.as_ref().map_err(String::as_str),
             journal: self.journal.entries(),
             conditions: &proto_bus::conditions::current(),
-            board: &admin.watcher.board(),
+            stats_cache: &admin.watcher.stats_cache(),
         })
     }
 }

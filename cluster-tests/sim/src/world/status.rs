@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use admin_core::events::journal::Journal;
 use admin_core::events::outages::Outages;
 use admin_core::events::roster::Roster;
-use admin_core::stats::board::Board;
+use admin_core::stats::cache::StatsCache;
 use admin_core::status::findings::{Findings, Question, State};
 use admin_core::status::seen::{ClusterView, Members};
 use admin_core::wire::entry::Entry;
@@ -144,7 +144,7 @@ impl World {
             has_bus: self.network.bus_is_up && !(line.cut_in && line.cut_out),
             members: Ok(&members),
             journal: self.records.journal.entries(),
-            board: &self.board_at(at),
+            stats_cache: &self.stats_cache_at(at),
             conditions: &[],
         });
         let answer = |question| {
@@ -203,8 +203,8 @@ impl World {
         self.slots[other].pause.is_none() && (other == at || !is_cut && !is_apart)
     }
 
-    fn board_at(&self, at: usize) -> Board {
-        let mut board = Board::default();
+    fn stats_cache_at(&self, at: usize) -> StatsCache {
+        let mut stats_cache = StatsCache::default();
         for (other, slot) in self.slots.iter().enumerate() {
             // A process sends its stats while it receives requests for them.
             if !self.replies_to(other, at) {
@@ -224,8 +224,8 @@ impl World {
             };
             report
                 .into_iter()
-                .for_each(|report| board.receive(self.timestamp(at), report));
+                .for_each(|report| stats_cache.receive(self.timestamp(at), report));
         }
-        board
+        stats_cache
     }
 }

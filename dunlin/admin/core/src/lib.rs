@@ -3,7 +3,7 @@
 //! ```text
 //!   each process                   the process with an open dashboard
 //!
-//!   metrics ─▶ meter ── stats ──▶ board ───┐          ┌─▶ findings ──┐
+//!   metrics ─▶ meter ── stats ──▶ cache ───┐          ┌─▶ findings ──┐
 //!                                  map ─────┼─▶ Seen ──┼─▶ incidents ─┼─▶ overview ─▶ patch
 //!                                  journal ─┘          ├─▶ channel ───┘
 //!                                                      └─▶ plans

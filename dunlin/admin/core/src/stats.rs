@@ -1,6 +1,6 @@
 //! Figures over time, of one process and of all.
 
-pub mod board;
+pub mod cache;
 mod callers;
 pub(crate) mod delays;
 pub mod deliveries;

@@ -12,7 +12,7 @@ use proto::shard::{Fence, MapUpdate, Row, ShardId, Sharding};
 use proto::time::{Timestamp, UnixTime};
 
 use crate::events::journal::Journal;
-use crate::stats::board::Board;
+use crate::stats::cache::StatsCache;
 use crate::status::seen::{ClusterView, Members};
 use crate::wire::messages::{Clients, GatewayNotice, Notice, Report};
 use crate::wire::stats::{GatewayStats, NodeStats};
@@ -88,7 +88,7 @@ pub(crate) fn busy(key: ChannelKey, per_s: f64) -> BusyChannel {
 pub(crate) struct World {
     pub(crate) members: Members,
     pub(crate) journal: Journal,
-    pub(crate) board: Board,
+    pub(crate) stats_cache: StatsCache,
     pub(crate) has_bus: bool,
     pub(crate) conditions: Vec<Condition>,
     now: Timestamp,
@@ -150,9 +150,9 @@ impl World {
                 nodes: refs,
             },
         };
-        let (mut board, now) = (Board::default(), Timestamp(0));
+        let (mut stats_cache, now) = (StatsCache::default(), Timestamp(0));
         for node in &members.nodes {
-            board.receive(now, Report::Node(node.name.clone(), NodeStats::default()));
+            stats_cache.receive(now, Report::Node(node.name.clone(), NodeStats::default()));
         }
         let probed = GatewayStats {
             probes: Some(Evidence {
@@ -163,12 +163,12 @@ impl World {
             ..GatewayStats::default()
         };
         for gateway in &members.gateways {
-            board.receive(now, Report::Gateway(gateway.name.clone(), probed.clone()));
+            stats_cache.receive(now, Report::Gateway(gateway.name.clone(), probed.clone()));
         }
         Self {
             members,
             journal: Journal::default(),
-            board,
+            stats_cache,
             has_bus: true,
             conditions: Vec::new(),
             now,
@@ -182,7 +182,7 @@ impl World {
             has_bus: self.has_bus,
             members: Ok(&self.members),
             journal: self.journal.entries(),
-            board: &self.board,
+            stats_cache: &self.stats_cache,
             conditions: &self.conditions,
         }
     }
@@ -193,7 +193,7 @@ impl World {
 
     pub(crate) fn node(&mut self, name: &str) -> &mut NodeStats {
         &mut self
-            .board
+            .stats_cache
             .nodes
             .get_mut(&name.parse().unwrap())
             .unwrap()
@@ -202,7 +202,7 @@ impl World {
 
     pub(crate) fn gateway(&mut self, name: &str) -> &mut GatewayStats {
         &mut self
-            .board
+            .stats_cache
             .gateways
             .get_mut(&name.parse().unwrap())
             .unwrap()
@@ -213,7 +213,7 @@ impl World {
     pub(crate) fn pass(&mut self, secs: u64, silent: &str) {
         self.now.0 += secs * 1_000;
         let nodes = self
-            .board
+            .stats_cache
             .nodes
             .iter()
             .filter(|(name, _)| name.as_str() != silent);
@@ -221,7 +221,7 @@ impl World {
             .map(|(name, stats)| Report::Node(name.clone(), stats.stats.clone()))
             .collect();
         let gateways = self
-            .board
+            .stats_cache
             .gateways
             .iter()
             .filter(|(name, _)| name.as_str() != silent);
@@ -229,8 +229,8 @@ impl World {
             gateways.map(|(name, stats)| Report::Gateway(name.clone(), stats.stats.clone())),
         );
         for report in reports {
-            self.board.receive(self.now, report);
+            self.stats_cache.receive(self.now, report);
         }
-        self.board.tick(self.now);
+        self.stats_cache.tick(self.now);
     }
 }

@@ -201,7 +201,11 @@ fn remove_node(members: &Members, node: &NodeInfo) -> Result<Vec<String>, String
 /// The gateways that accept clients.
 fn serving_gateways<'a>(seen: &ClusterView<'_>, members: &'a Members) -> Vec<&'a str> {
     let names = members.gateways.iter().map(|gateway| &gateway.name);
-    let serving = names.filter(|name| seen.board.gateway(name).is_some_and(|stats| !stats.drains));
+    let serving = names.filter(|name| {
+        seen.stats_cache
+            .gateway(name)
+            .is_some_and(|stats| !stats.drains)
+    });
     serving.map(GatewayId::as_str).collect()
 }
 
@@ -210,7 +214,7 @@ fn drain_gateway(
     members: &Members,
     name: &GatewayId,
 ) -> Result<Vec<String>, String> {
-    let Some(stats) = seen.board.gateway(name) else {
+    let Some(stats) = seen.stats_cache.gateway(name) else {
         return Err(format!(
             "No figures arrive from {name}, so an order would not reach it. Stop it with SIGTERM."
         ));
@@ -256,7 +260,7 @@ pub const NO_MESSENGER: &str = "No figures arrive from any gateway, so an order 
 /// A gateway that can publish for an operator.
 pub fn publishing_gateway(seen: &ClusterView<'_>) -> Option<GatewayId> {
     let fresh = seen
-        .board
+        .stats_cache
         .gateways
         .iter()
         .filter_map(|(name, heard)| Some((heard.fresh()?.drains, heard.age, name)));

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
-use crate::stats::board::Board;
+use crate::stats::cache::StatsCache;
 use crate::status::overview::Overview;
 use crate::status::seen::ClusterView;
 use crate::text::escape;
@@ -86,21 +86,21 @@ impl Description {
 
 /// The state of the cluster, computed from stats that have nothing private.
 pub fn overview(seen: &ClusterView<'_>) -> Overview {
-    let mut board = Board::default();
-    board.nodes.clone_from(&seen.board.nodes);
-    board.gateways.clone_from(&seen.board.gateways);
-    for node in board.nodes.values_mut() {
+    let mut stats_cache = StatsCache::default();
+    stats_cache.nodes.clone_from(&seen.stats_cache.nodes);
+    stats_cache.gateways.clone_from(&seen.stats_cache.gateways);
+    for node in stats_cache.nodes.values_mut() {
         redact(&mut node.stats.conditions);
         node.stats.busy.clear();
     }
-    for gateway in board.gateways.values_mut() {
+    for gateway in stats_cache.gateways.values_mut() {
         redact(&mut gateway.stats.conditions);
         gateway.stats.gap_in = None;
     }
     let mut conditions = seen.conditions.to_vec();
     redact(&mut conditions);
     Overview::of(&ClusterView {
-        board: &board,
+        stats_cache: &stats_cache,
         conditions: &conditions,
         ..*seen
     })

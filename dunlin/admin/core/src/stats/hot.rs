@@ -11,7 +11,7 @@ use proto::inspection::{BusyChannel, GatewayInfo, HotReason, publication_load};
 use proto::shard::ShardId;
 use proto::time::UnixTime;
 
-use crate::stats::board::{Board, LastStats};
+use crate::stats::cache::{LastStats, StatsCache};
 use crate::text::words::{count, names_or_count};
 use crate::wire::entry::{Entry, GatewayEvent};
 use crate::wire::stats::{DeliveryStats, HEAVIEST_MAX, LARGEST_MAX};
@@ -74,16 +74,23 @@ pub struct Fanout {
     pub is_lower_bound: bool,
 }
 
-fn reported(board: &Board) -> impl Iterator<Item = &DeliveryStats> + Clone {
-    let gateways = board.gateways.values().filter_map(LastStats::fresh);
+fn reported(stats_cache: &StatsCache) -> impl Iterator<Item = &DeliveryStats> + Clone {
+    let gateways = stats_cache.gateways.values().filter_map(LastStats::fresh);
     gateways.filter_map(|stats| stats.deliveries.as_ref())
 }
 
 impl Deliveries {
     /// Adds up the gateways that have reported, and names the members that are missing.
-    pub(crate) fn of(board: &Board, gateways: &[GatewayInfo], journal: &[Entry]) -> Self {
+    pub(crate) fn of(
+        stats_cache: &StatsCache,
+        gateways: &[GatewayInfo],
+        journal: &[Entry],
+    ) -> Self {
         let missing = gateways.iter().filter_map(|info| {
-            let why = match board.gateway(&info.name).map(|stats| &stats.deliveries) {
+            let why = match stats_cache
+                .gateway(&info.name)
+                .map(|stats| &stats.deliveries)
+            {
                 None => "no figures arrive from it",
                 Some(None) => "it runs an earlier release",
                 Some(Some(stats)) if stats.period_ms == 0 => "it has just started",
@@ -91,7 +98,7 @@ impl Deliveries {
             };
             Some((info.name.to_string(), why))
         });
-        let mut all = Self::on(board);
+        let mut all = Self::on(stats_cache);
         all.missing = missing.collect();
         let is_end = |entry: &&Entry| {
             matches!(
@@ -107,14 +114,14 @@ impl Deliveries {
     }
 
     /// Adds up the periods of the gateways.
-    pub(crate) fn on(board: &Board) -> Self {
-        let gateways = board.gateways.values().filter_map(LastStats::fresh);
+    pub(crate) fn on(stats_cache: &StatsCache) -> Self {
+        let gateways = stats_cache.gateways.values().filter_map(LastStats::fresh);
         let mut all = Self {
             clients: gateways.map(|stats| u64::from(stats.clients)).sum(),
             ..Self::default()
         };
         let mut full_lists = 0;
-        for stats in reported(board).filter(|stats| stats.period_ms > 0) {
+        for stats in reported(stats_cache).filter(|stats| stats.period_ms > 0) {
             let per_s = |count: u64| count as f64 * 1e3 / stats.period_ms as f64;
             let is_full = usize::from(stats.may_lack_channels());
             all.per_s += per_s(stats.deliveries);
@@ -237,9 +244,11 @@ impl ListedChannel {
 }
 
 /// The channels with the largest fan-outs, each with its largest message.
-pub fn largest(board: &Board, deliveries: &Deliveries) -> Vec<Fanout> {
+pub fn largest(stats_cache: &StatsCache, deliveries: &Deliveries) -> Vec<Fanout> {
     let mut sums = BTreeMap::<_, Spread>::new();
-    for (key, spreads) in reported(board).flat_map(|stats| stats.largest.iter().take(LARGEST_MAX)) {
+    for (key, spreads) in
+        reported(stats_cache).flat_map(|stats| stats.largest.iter().take(LARGEST_MAX))
+    {
         for spread in spreads {
             sums.entry((key, spread.id()))
                 .and_modify(|sum| sum.add(spread))
@@ -263,7 +272,7 @@ pub fn largest(board: &Board, deliveries: &Deliveries) -> Vec<Fanout> {
         Fanout {
             key: key.clone(),
             spread,
-            is_lower_bound: is_partial || reported(board).any(may_lack),
+            is_lower_bound: is_partial || reported(stats_cache).any(may_lack),
         }
     };
     all.into_iter().take(LARGEST_MAX).map(fanout).collect()
@@ -365,8 +374,8 @@ mod tests {
             last_end: Some(UnixTime(60_000_000)),
             ..Deliveries::default()
         };
-        assert!(largest(&world.board, &after_an_end)[0].is_lower_bound);
-        let found = largest(&world.board, &Deliveries::default());
+        assert!(largest(&world.stats_cache, &after_an_end)[0].is_lower_bound);
+        let found = largest(&world.stats_cache, &Deliveries::default());
         assert_eq!(
             (found[0].spread.recipients, found[0].is_lower_bound),
             (4_000, false)

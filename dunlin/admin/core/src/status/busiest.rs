@@ -8,7 +8,7 @@ use proto::id::NodeId;
 use proto::inspection::Answer;
 use proto::shard::ShardId;
 
-use crate::stats::board::LISTED_MAX;
+use crate::stats::cache::LISTED_MAX;
 use crate::stats::hot::ListedChannel;
 use crate::status::overview::largest;
 use crate::status::seen::ClusterView;
@@ -89,7 +89,7 @@ impl BusiestChannels {
         Self {
             channels: channels.take(LISTED_MAX).collect(),
             nodes,
-            largest: largest(seen.board, &deliveries),
+            largest: largest(seen.stats_cache, &deliveries),
             notes: deliveries.notes(),
         }
     }

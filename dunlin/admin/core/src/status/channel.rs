@@ -13,7 +13,7 @@ use proto::timing::Timing;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::stats::board::{Board, Trace, mean_us};
+use crate::stats::cache::{StatsCache, Trace, mean_us};
 use crate::stats::hot::{Deliveries, ListedChannel};
 use crate::text::words::{count, counted, duration};
 use crate::wire::api::contents::{Members, RecentPublication};
@@ -130,8 +130,8 @@ fn heat(reason: HotReason) -> (&'static str, &'static str) {
 }
 
 /// Why a channel is in the list of busy ones.
-pub(crate) fn reason(board: &Board, busy: &BusyChannel) -> &'static str {
-    let slow = board.traces.get(&busy.key).and_then(cause);
+pub(crate) fn reason(stats_cache: &StatsCache, busy: &BusyChannel) -> &'static str {
+    let slow = stats_cache.traces.get(&busy.key).and_then(cause);
     slow.or(busy.reason.map(heat))
         .map_or("", |(reason, _)| reason)
 }
@@ -146,10 +146,10 @@ pub(crate) fn subscribers(timing: &Timing) -> Option<u64> {
 
 impl ChannelFindings {
     /// Judges a channel.
-    pub fn of(board: &Board, key: &ChannelKey, owner: &NodeId) -> Self {
+    pub fn of(stats_cache: &StatsCache, key: &ChannelKey, owner: &NodeId) -> Self {
         let unmeasured = Trace::default();
-        let trace = board.traces.get(key).unwrap_or(&unmeasured);
-        let mut listed = board.busy(&Deliveries::on(board)).into_iter();
+        let trace = stats_cache.traces.get(key).unwrap_or(&unmeasured);
+        let mut listed = stats_cache.busy(&Deliveries::on(stats_cache)).into_iter();
         let listed = listed.find(|listed| listed.busy.key == *key);
         let (say, why) = verdict(listed.as_ref(), owner, trace);
         let path = trace.slowest_gateway().map(|(gateway, timing)| {
@@ -265,7 +265,7 @@ mod tests {
         let names = Vec::from_iter(listed.iter().map(|row| &row.channel));
         assert_eq!(names, ["ticker", "news"]);
         let owner = "n1".parse().unwrap();
-        let say = |name| ChannelFindings::of(&world.board, &key(name), &owner).say;
+        let say = |name| ChannelFindings::of(&world.stats_cache, &key(name), &owner).say;
         assert_eq!(say("ticker"), "Hot: many publications");
         assert_eq!(say("news"), "Among the hot channels");
         assert_eq!(say("quiet"), "Not among the hot channels");

@@ -9,7 +9,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::events::incidents::{self, Incident};
-use crate::stats::board::{Board, LastStats, combine};
+use crate::stats::cache::{LastStats, StatsCache, combine};
 use crate::stats::meter::{PERIOD, POINTS};
 use crate::status::findings::missed::RECENT;
 use crate::status::findings::{Findings, gateways, slow};
@@ -121,23 +121,23 @@ pub struct Shards {
 impl Overview {
     /// Everything that a process knows.
     pub fn of(seen: &ClusterView<'_>) -> Self {
-        let (board, members) = (seen.board, seen.members.ok());
+        let (stats_cache, members) = (seen.stats_cache, seen.members.ok());
         let (slow_nodes, slow_gateways) = (slow::nodes(seen).0, slow::gateways(seen).0);
         let nodes = members.into_iter().flat_map(|members| &members.nodes);
         let gateways = members.into_iter().flat_map(|members| &members.gateways);
         let gateways: BTreeMap<_, _> = gateways
             .map(|info| (info.name.to_string(), gateway(seen, info, &slow_gateways)))
             .collect();
-        let delays = board
+        let delays = stats_cache
             .gateways
             .values()
             .filter_map(|heard| heard.fresh()?.delay_p99_us);
         let deliveries = seen.deliveries();
-        let listed = board.busy(&deliveries);
-        let delivered = board.gateways.values().filter_map(LastStats::fresh);
+        let listed = stats_cache.busy(&deliveries);
+        let delivered = stats_cache.gateways.values().filter_map(LastStats::fresh);
         let delivered = delivered.map(|stats| stats.delivered_per_s);
         let published = combine(
-            &board.nodes,
+            &stats_cache.nodes,
             |stats| &stats.published_trend,
             u32::saturating_add,
         );
@@ -146,33 +146,33 @@ impl Overview {
             seen_by: seen.by.into(),
             findings: Findings::of(seen),
             nodes: nodes.map(|info| (info.name.to_string(), node(seen, info, &slow_nodes))).collect(),
-            shards: members.map(|members| shards(board, members)).unwrap_or_default(),
+            shards: members.map(|members| shards(stats_cache, members)).unwrap_or_default(),
             hot: channels::hot(seen, &listed),
             hot_notes: deliveries.notes(),
-            largest: largest(board, &deliveries),
+            largest: largest(stats_cache, &deliveries),
             top_shards: channels::top_shards(seen, &listed),
             delivered_per_s: Figure {
                 now: delivered.reduce(|sum, rate| sum + rate).map(|rate| rate.ceil() as u64),
-                trend: combine(&board.gateways, |stats| &stats.delivered_trend, u32::saturating_add),
+                trend: combine(&stats_cache.gateways, |stats| &stats.delivered_trend, u32::saturating_add),
             },
             events: incidents::from_journal(seen.journal),
-            apps: board.gateways.values().flat_map(|heard| heard.stats.apps.clone()).collect(),
+            apps: stats_cache.gateways.values().flat_map(|heard| heard.stats.apps.clone()).collect(),
             published_per_s: Figure {
-                now: board.published_per_s().map(|rate| rate.ceil() as u64),
+                now: stats_cache.published_per_s().map(|rate| rate.ceil() as u64),
                 trend: published,
             },
             one_copy: Figure {
                 now: members.map(|members| if members.standbys.is_empty() { members.map.rows.len() } else { members.one_copy() } as u64),
-                trend: combine(&board.nodes, |stats| &stats.one_copy_trend, u32::max),
+                trend: combine(&stats_cache.nodes, |stats| &stats.one_copy_trend, u32::max),
             },
             clients: Figure {
                 now: members.filter(|_| seen.has_bus).map(|_| gateways.values().map(|row| u64::from(row.clients)).sum()),
-                trend: combine(&board.gateways, |stats| &stats.clients_trend, u32::saturating_add),
+                trend: combine(&stats_cache.gateways, |stats| &stats.clients_trend, u32::saturating_add),
             },
             missed: missed(seen),
             delay_us: Figure {
                 now: delays.max().map(u64::from),
-                trend: combine(&board.gateways, |stats| &stats.delay_trend, u32::max),
+                trend: combine(&stats_cache.gateways, |stats| &stats.delay_trend, u32::max),
             },
             gateways,
         }
@@ -180,12 +180,12 @@ impl Overview {
 }
 
 fn missed(seen: &ClusterView<'_>) -> Figure {
-    let running = seen.board.gateways.values();
+    let running = seen.stats_cache.gateways.values();
     let mut now: u64 = running
         .map(|heard| u64::from(heard.stats.last_hour.missed()))
         .sum();
     let mut trend = combine(
-        &seen.board.gateways,
+        &seen.stats_cache.gateways,
         |stats| &stats.missed_trend,
         u32::saturating_add,
     );
@@ -226,7 +226,7 @@ fn note<const N: usize>(notes: [(bool, &str); N]) -> String {
 
 fn node(seen: &ClusterView<'_>, info: &NodeInfo, slow: &[&str]) -> NodeRow {
     let responds = seen.responds(info);
-    let heard = seen.board.nodes.get(&info.name);
+    let heard = seen.stats_cache.nodes.get(&info.name);
     let stats = heard.map(|heard| &heard.stats);
     let role = info.role.raft.as_str();
     NodeRow {
@@ -270,7 +270,7 @@ fn node(seen: &ClusterView<'_>, info: &NodeInfo, slow: &[&str]) -> NodeRow {
 }
 
 fn gateway(seen: &ClusterView<'_>, info: &GatewayInfo, slow: &[&str]) -> GatewayRow {
-    let heard = seen.board.gateways.get(&info.name);
+    let heard = seen.stats_cache.gateways.get(&info.name);
     let stats = heard.map(|heard| &heard.stats);
     let with_outcomes = stats.filter(|stats| stats.clients_max.is_some());
     GatewayRow {
@@ -302,7 +302,7 @@ fn gateway(seen: &ClusterView<'_>, info: &GatewayInfo, slow: &[&str]) -> Gateway
     }
 }
 
-fn shards(board: &Board, members: &Members) -> Shards {
+fn shards(stats_cache: &StatsCache, members: &Members) -> Shards {
     let nodes: Vec<_> = members.nodes.iter().map(|node| node.name.clone()).collect();
     let places: BTreeMap<_, _> = nodes.iter().zip(0..).collect();
     let count = usize::from(members.map.sharding.count);
@@ -311,7 +311,7 @@ fn shards(board: &Board, members: &Members) -> Shards {
         let number = usize::from(shard.0);
         if let Some(owner) = members.map.owner(row).filter(|_| number < count) {
             owners[number] = places.get(&owner.id).copied();
-            let digit = board
+            let digit = stats_cache
                 .nodes
                 .get(&owner.id)
                 .and_then(|heard| heard.stats.loads.as_bytes().get(number));

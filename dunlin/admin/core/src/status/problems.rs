@@ -34,10 +34,10 @@ pub struct Problem {
 impl Problem {
     /// All problems, the worst first.
     pub(crate) fn all(seen: &ClusterView<'_>) -> Vec<Self> {
-        let nodes = seen.board.nodes.iter();
+        let nodes = seen.stats_cache.nodes.iter();
         let nodes =
             nodes.filter_map(|(name, heard)| Some((name.as_str(), &heard.fresh()?.conditions[..])));
-        let gateways = seen.board.gateways.iter();
+        let gateways = seen.stats_cache.gateways.iter();
         let gateways = gateways
             .filter_map(|(name, heard)| Some((name.as_str(), &heard.fresh()?.conditions[..])));
         // Its own conditions come first, because they are the latest, and need no bus.

@@ -27,7 +27,7 @@ impl ClusterView<'_> {
     /// Whether a node has handed over its shards, and has fallen silent since. Its next process
     /// registers before gossip and stats show it.
     pub(crate) fn restarts(&self, node: &NodeInfo) -> bool {
-        let is_silent = !self.responds(node) || self.board.node(&node.name).is_none();
+        let is_silent = !self.responds(node) || self.stats_cache.node(&node.name).is_none();
         let is_away = node.shards == 0 && self.has_begun_to_drain(node);
         is_silent && (is_away || self.has_returned(node, FIRST_STATS))
     }
@@ -78,7 +78,7 @@ impl ClusterView<'_> {
     /// The gateways without current stats, except those that stop or have only just started.
     pub(crate) fn gateways_owing_stats<'m>(&self, members: &'m Members) -> Vec<&'m str> {
         let owing = members.gateways.iter().filter(|gateway| {
-            self.board.gateway(&gateway.name).is_none()
+            self.stats_cache.gateway(&gateway.name).is_none()
                 && !self.stops(gateway)
                 && !self.has_just_started(gateway)
         });
@@ -89,7 +89,7 @@ impl ClusterView<'_> {
     pub(crate) fn owing_stats<'m>(&self, members: &'m Members) -> Vec<&'m str> {
         let mut names = members.names(|node| {
             self.responds(node)
-                && self.board.node(&node.name).is_none()
+                && self.stats_cache.node(&node.name).is_none()
                 && !self.restarts(node)
                 && !self.has_event(EventKind::Started, node, FIRST_STATS)
         });

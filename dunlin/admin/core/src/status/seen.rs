@@ -8,7 +8,7 @@ use proto::node_state::{Liveness, RaftRole, Withdrawal};
 use proto::shard::{MapUpdate, ShardId};
 use proto::time::UnixTime;
 
-use crate::stats::board::Board;
+use crate::stats::cache::StatsCache;
 use crate::stats::hot::Deliveries;
 use crate::wire::entry::{Entry, EventDetails};
 
@@ -37,7 +37,7 @@ pub struct ClusterView<'a> {
     pub members: Result<&'a Members, &'a str>,
     /// The oldest first.
     pub journal: &'a [Entry],
-    pub board: &'a Board,
+    pub stats_cache: &'a StatsCache,
     /// The conditions of this process.
     pub conditions: &'a [Condition],
 }
@@ -55,7 +55,7 @@ impl ClusterView<'_> {
         };
         let has_failed = node.shards == 0
             && node.name.as_str() != self.by
-            && self.board.node(&node.name).is_none()
+            && self.stats_cache.node(&node.name).is_none()
             && self.journal.iter().any(is_its_failure);
         node.gossip != Liveness::Down && !has_failed
     }
@@ -76,7 +76,7 @@ impl ClusterView<'_> {
 
     pub(crate) fn deliveries(&self) -> Deliveries {
         let gateways = self.members.map_or(&[][..], |members| &members.gateways);
-        Deliveries::of(self.board, gateways, self.journal)
+        Deliveries::of(self.stats_cache, gateways, self.journal)
     }
 
     /// Whether all living processes have current stats.
@@ -85,8 +85,8 @@ impl ClusterView<'_> {
             return true;
         };
         let (mut nodes, mut gateways) = (members.nodes.iter(), members.gateways.iter());
-        nodes.all(|node| !self.responds(node) || self.board.node(&node.name).is_some())
-            && gateways.all(|gateway| self.board.gateway(&gateway.name).is_some())
+        nodes.all(|node| !self.responds(node) || self.stats_cache.node(&node.name).is_some())
+            && gateways.all(|gateway| self.stats_cache.gateway(&gateway.name).is_some())
     }
 }
 

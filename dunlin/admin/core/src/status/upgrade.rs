@@ -10,7 +10,7 @@ use proto::format::Format;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::stats::board::LastStats;
+use crate::stats::cache::LastStats;
 use crate::status::seen::ClusterView;
 use crate::text::words::counted;
 use crate::wire::stats::Process;
@@ -52,7 +52,11 @@ impl Upgrade {
             .members
             .map_err(|why| format!("no node has answered: {why}"))?;
         let nodes = members.nodes.iter().map(|node| {
-            let stats = seen.board.nodes.get(&node.name).and_then(LastStats::fresh);
+            let stats = seen
+                .stats_cache
+                .nodes
+                .get(&node.name)
+                .and_then(LastStats::fresh);
             ProcessFormat::new(
                 "node",
                 node.name.as_str(),
@@ -61,14 +65,18 @@ impl Upgrade {
         });
         // A gateway that has just started sends stats before its first beat.
         let heard = seen
-            .board
+            .stats_cache
             .gateways
             .iter()
             .filter(|(_, heard)| heard.fresh().is_some());
         let mut gateways: BTreeSet<_> = heard.map(|(name, _)| name).collect();
         gateways.extend(members.gateways.iter().map(|gateway| &gateway.name));
         let gateways = gateways.into_iter().map(|name| {
-            let stats = seen.board.gateways.get(name).and_then(LastStats::fresh);
+            let stats = seen
+                .stats_cache
+                .gateways
+                .get(name)
+                .and_then(LastStats::fresh);
             ProcessFormat::new("gateway", name.as_str(), stats.map(|stats| &stats.process))
         });
         let processes: Vec<_> = nodes.chain(gateways).collect();
@@ -76,7 +84,7 @@ impl Upgrade {
         let reasons: Vec<_> = processes
             .iter()
             .filter_map(ProcessFormat::objection)
-            .chain(seen.board.nodes.iter().filter_map(|(name, last)| {
+            .chain(seen.stats_cache.nodes.iter().filter_map(|(name, last)| {
                 let why = last.fresh()?.process.pending.as_ref()?.objection.as_ref()?;
                 Some(format!("at node {name}, {why}"))
             }))
@@ -111,9 +119,13 @@ impl Upgrade {
 
 /// The keys of nodes that some gateway lacks, and the apps that gain a protocol.
 fn effects(seen: &ClusterView<'_>) -> Vec<String> {
-    let nodes = seen.board.nodes.values().filter_map(LastStats::fresh);
+    let nodes = seen.stats_cache.nodes.values().filter_map(LastStats::fresh);
     let of_nodes = nodes.filter_map(|stats| stats.process.pending.as_ref());
-    let gateways = seen.board.gateways.values().filter_map(LastStats::fresh);
+    let gateways = seen
+        .stats_cache
+        .gateways
+        .values()
+        .filter_map(LastStats::fresh);
     let of_gateways = Vec::from_iter(gateways.map(|stats| stats.process.pending.as_ref()));
     let is_in_force = |key: &&String| {
         let has_key =

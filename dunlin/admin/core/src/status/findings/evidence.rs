@@ -11,7 +11,7 @@ use crate::text::words::list;
 /// The answer to "Is everything served?" if evidence is lacking. Probes that fail are a condition.
 pub(super) fn missing_evidence(seen: &ClusterView<'_>, members: &Members) -> Option<Answer> {
     let (mut reports, mut has_older) = (Vec::new(), false);
-    for (name, heard) in &seen.board.gateways {
+    for (name, heard) in &seen.stats_cache.gateways {
         match heard.fresh().map(|stats| &stats.probes) {
             Some(Some(evidence)) => reports.push((name.as_str(), evidence)),
             Some(None) => has_older = true,

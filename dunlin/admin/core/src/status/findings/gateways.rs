@@ -86,7 +86,7 @@ pub(super) fn without_room(seen: &ClusterView<'_>, members: &Members) -> Option<
     }
     // A gateway without stats is not known to be ready, nor to be unready.
     let stats: Option<Vec<_>> = running
-        .map(|gateway| Some((&gateway.name, seen.board.gateway(&gateway.name)?)))
+        .map(|gateway| Some((&gateway.name, seen.stats_cache.gateway(&gateway.name)?)))
         .collect();
     let stats = stats?;
     let mut ready = stats
@@ -152,7 +152,7 @@ fn arrived_clients(seen: &ClusterView<'_>, time: Duration) -> u64 {
         u64::from(most.saturating_sub(before.copied().unwrap_or(0)))
     };
     let running = seen
-        .board
+        .stats_cache
         .gateways
         .values()
         .filter_map(|heard| heard.fresh());
@@ -189,7 +189,7 @@ pub(super) fn without_current_stats(seen: &ClusterView<'_>, members: &Members) -
 /// An app whose recent requests all gateways together have refused. That is no reason against a restart.
 pub(super) fn all_refused(seen: &ClusterView<'_>) -> Option<Answer> {
     let gateways = seen
-        .board
+        .stats_cache
         .gateways
         .values()
         .filter_map(|heard| heard.fresh());

@@ -16,7 +16,12 @@ pub(super) fn lack_of_room(seen: &ClusterView<'_>, members: &Members) -> Option<
         .checked_sub(1)
         .filter(|others| *others > 1)?;
     let nodes: Vec<_> = holders
-        .filter_map(|node| Some((&node.name, seen.board.node(&node.name)?.memory.as_ref()?)))
+        .filter_map(|node| {
+            Some((
+                &node.name,
+                seen.stats_cache.node(&node.name)?.memory.as_ref()?,
+            ))
+        })
         .collect();
     let exceeds = |bytes: fn(&MemoryStats) -> u64, percent: u64, result: &str| {
         let mut budgeted = nodes.iter().filter(|(_, memory)| memory.budget_bytes > 0);

@@ -162,7 +162,7 @@ fn gaps(
     let unconfirmed = |troubles: &ClientProblems| unexplained(troubles) - certain(troubles);
     let answer = |state, say, first: &str, count: &dyn Fn(&ClientProblems) -> u32| {
         let (names, gaps) = of_gateways(seen, count)?;
-        let gateways = seen.board.gateways.values().map(|heard| &heard.stats);
+        let gateways = seen.stats_cache.gateways.values().map(|heard| &heard.stats);
         let mut affected = gateways.filter(|stats| count(&stats.last_hour) > 0);
         let example = affected.find_map(|stats| stats.gap_in.as_ref());
         let example = example.map(|key| format!(", for example in {}", channel(key)));
@@ -187,7 +187,7 @@ fn of_gateways(
     seen: &ClusterView<'_>,
     count: impl Fn(&ClientProblems) -> u32,
 ) -> Option<(String, u64)> {
-    let gateways = seen.board.gateways.iter();
+    let gateways = seen.stats_cache.gateways.iter();
     let counts =
         gateways.map(|(name, heard)| (name.as_str(), u64::from(count(&heard.stats.last_hour))));
     let (names, counts): (Vec<_>, Vec<_>) = counts.filter(|(_, count)| *count > 0).unzip();
@@ -225,7 +225,7 @@ fn interrupted_clients(
 
 /// The clients of gateways that have ended, if other gateways or their app were full when these clients came.
 fn locked_out(seen: &ClusterView<'_>, ended: &[EndedGateway<'_>]) -> Option<Answer> {
-    let stats = seen.board.gateways.values().map(|heard| &heard.stats);
+    let stats = seen.stats_cache.gateways.values().map(|heard| &heard.stats);
     let periods = stats.flat_map(|stats| &stats.full_periods);
     let met_full_gateways = |gateway: &&EndedGateway<'_>| {
         let age_s = seen.now.since(gateway.at).as_secs();

@@ -24,7 +24,8 @@ pub(super) fn served(seen: &ClusterView<'_>, members: &Members) -> Answer {
     // to count the others by their stats.
     let counts_stats = seen.has_bus && !members.has_leader() && !silent.is_empty();
     let is_missing = |node: &NodeInfo| {
-        let has_stats = node.name.as_str() == seen.by || seen.board.node(&node.name).is_some();
+        let has_stats =
+            node.name.as_str() == seen.by || seen.stats_cache.node(&node.name).is_some();
         !seen.responds(node) || counts_stats && !has_stats
     };
     let responding = members.names(|node| votes(node) && !is_missing(node)).len();
@@ -74,7 +75,7 @@ pub(super) fn served(seen: &ClusterView<'_>, members: &Members) -> Answer {
         return Answer::without_bus(seen);
     }
     let paused = members.names(|node| {
-        seen.board
+        seen.stats_cache
             .node(&node.name)
             .is_some_and(|stats| stats.is_paused)
     });
@@ -161,7 +162,7 @@ pub(super) fn restart(seen: &ClusterView<'_>, members: &Members, served: &Answer
     let doubtful = members.names(|node| {
         seen.responds(node)
             && node.gossip != Liveness::Alive
-            && seen.board.node(&node.name).is_none()
+            && seen.stats_cache.node(&node.name).is_none()
     });
     if !doubtful.is_empty() {
         return Answer::unknown(format!("{} may be down.", list(&doubtful)));
@@ -170,7 +171,7 @@ pub(super) fn restart(seen: &ClusterView<'_>, members: &Members, served: &Answer
         return answer;
     }
     let misconfigured = members.names(|node| {
-        let stats = seen.board.node(&node.name);
+        let stats = seen.stats_cache.node(&node.name);
         let mut conditions = stats.iter().flat_map(|stats| &stats.conditions);
         conditions.any(|condition| condition.name == "config_rejected")
     });

@@ -40,13 +40,13 @@ fn outliers<'a>(trends: impl Iterator<Item = (&'a str, &'a Trend)>) -> (Vec<&'a 
 
 /// The slow gateways, and their longest delay.
 pub(crate) fn gateways<'a>(seen: &ClusterView<'a>) -> (Vec<&'a str>, u64) {
-    let all = seen.board.gateways.iter();
+    let all = seen.stats_cache.gateways.iter();
     outliers(all.filter_map(|(name, heard)| Some((name.as_str(), &heard.fresh()?.delay_trend))))
 }
 
 /// The nodes whose standbys are slow, and their longest delay.
 pub(crate) fn nodes<'a>(seen: &ClusterView<'a>) -> (Vec<&'a str>, u64) {
-    let all = seen.board.nodes.iter();
+    let all = seen.stats_cache.nodes.iter();
     outliers(all.filter_map(|(name, heard)| Some((name.as_str(), &heard.fresh()?.standby_trend))))
 }
 
@@ -104,7 +104,7 @@ pub(super) fn slow(seen: &ClusterView<'_>, members: &Members, problems: &[Proble
         )
     };
     let traces = seen
-        .board
+        .stats_cache
         .traces
         .iter()
         .filter(|(_, trace)| trace.slowness.is_slow());
@@ -129,7 +129,7 @@ pub(super) fn slow(seen: &ClusterView<'_>, members: &Members, problems: &[Proble
         return Answer::without_stats(seen, &unheard);
     }
     let delays = seen
-        .board
+        .stats_cache
         .gateways
         .values()
         .filter_map(|heard| heard.fresh()?.delay_p99_us);
@@ -146,7 +146,7 @@ pub(super) fn slow(seen: &ClusterView<'_>, members: &Members, problems: &[Proble
         ),
         None => "Nothing was delivered in the last 10 seconds.".to_owned(),
     };
-    let gateways = seen.board.gateways.iter();
+    let gateways = seen.stats_cache.gateways.iter();
     let (names, clients): (Vec<_>, Vec<_>) = gateways
         .map(|(name, heard)| (name.as_str(), u64::from(heard.stats.last_hour.slow_clients)))
         .filter(|(_, clients)| *clients > 0)

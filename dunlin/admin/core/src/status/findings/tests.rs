@@ -524,7 +524,8 @@ fn a_slow_channel_is_explained_by_its_longest_stage() {
         Bad,
         "One channel: ticker is slow. Deliveries take up to 38 ms.",
     );
-    let of = |channel| ChannelFindings::of(&world.board, &key(channel), &"n1".parse().unwrap());
+    let of =
+        |channel| ChannelFindings::of(&world.stats_cache, &key(channel), &"n1".parse().unwrap());
     let ticker = of("ticker");
     assert_eq!(ticker.say, "Slow for 30 s: crowded gateway");
     let stages: Vec<_> = ticker.path.iter().map(|stage| stage.mean_us).collect();

@@ -10,7 +10,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::rounded;
-use crate::stats::board::{Board, LISTED_MAX, Trace};
+use crate::stats::cache::{LISTED_MAX, StatsCache, Trace};
 use crate::stats::hot::{self, Deliveries, ListedChannel};
 use crate::status::channel;
 use crate::status::seen::ClusterView;
@@ -70,8 +70,8 @@ impl ChannelName {
 
 impl ShardFanout {
     /// `None`: the owner has not reported this shard.
-    pub fn of(board: &Board, owner: &NodeId, shard: ShardId) -> Option<Self> {
-        let stats = board.node(owner)?.shards.as_ref()?;
+    pub fn of(stats_cache: &StatsCache, owner: &NodeId, shard: ShardId) -> Option<Self> {
+        let stats = stats_cache.node(owner)?.shards.as_ref()?;
         let counts = stats.counts.iter().find(|(its, ..)| *its == shard);
         let counts = counts.copied().or((!stats.is_cut).then_some((shard, 0, 0)));
         Some(Self::new(stats, &counts?))
@@ -92,8 +92,8 @@ pub(super) fn hot(
     seen: &ClusterView<'_>,
     listed: &[ListedChannel],
 ) -> BTreeMap<String, ChannelRow> {
-    let board = seen.board;
-    let trace = |listed: &ListedChannel| board.traces.get(&listed.busy.key);
+    let stats_cache = seen.stats_cache;
+    let trace = |listed: &ListedChannel| stats_cache.traces.get(&listed.busy.key);
     let is_slow = |listed| trace(listed).is_some_and(|trace| trace.slowness.is_slow());
     let mut hot = Vec::from_iter(listed.iter().filter(|one| one.is_hot() || is_slow(one)));
     hot.sort_by_key(|listed| !is_slow(listed));
@@ -129,7 +129,7 @@ pub(super) fn hot(
                 subscribers: busy.subscribers.map(u64::from).or(measured),
                 delay_us: trace(listed).and_then(Trace::delay_us),
                 is_slow: is_slow(listed),
-                why: channel::reason(board, busy).into(),
+                why: channel::reason(stats_cache, busy).into(),
                 gateways: Some(busy.gateways),
                 deliveries_per_s: audience.map(|audience| rounded(audience.deliveries_per_s)),
                 reach: audience.map(|audience| (audience.reach * 1e4).round() / 1e4),
@@ -141,8 +141,8 @@ pub(super) fn hot(
 }
 
 /// The largest fan-outs of the last 15 minutes.
-pub fn largest(board: &Board, deliveries: &Deliveries) -> Vec<FanoutRow> {
-    let fanouts = hot::largest(board, deliveries);
+pub fn largest(stats_cache: &StatsCache, deliveries: &Deliveries) -> Vec<FanoutRow> {
+    let fanouts = hot::largest(stats_cache, deliveries);
     let rows = fanouts.into_iter().map(|fanout| FanoutRow {
         name: ChannelName::of(&fanout.key),
         at: fanout.spread.at.millis(),
@@ -155,7 +155,7 @@ pub fn largest(board: &Board, deliveries: &Deliveries) -> Vec<FanoutRow> {
 
 pub(super) fn top_shards(seen: &ClusterView<'_>, listed: &[ListedChannel]) -> Vec<ShardRow> {
     let mut all = Vec::new();
-    for (node, heard) in &seen.board.nodes {
+    for (node, heard) in &seen.stats_cache.nodes {
         let Some(stats) = heard.fresh().and_then(|stats| stats.shards.as_ref()) else {
             continue;
         };

@@ -9,7 +9,7 @@ use crate::world::{World, busy, key};
 fn the_stream_of_a_large_cluster_is_bounded() {
     let mut world = World::with_shards(30, 100, 1_024);
     let mut state = |turn: u32| {
-        for (name, heard) in &mut world.board.nodes {
+        for (name, heard) in &mut world.stats_cache.nodes {
             let stats = &mut heard.stats;
             stats.busy = (0..8)
                 .map(|n| busy(key(&format!("{name}-{n:0190}")), 900.0 + f64::from(turn)))
@@ -20,7 +20,7 @@ fn the_stream_of_a_large_cluster_is_bounded() {
             (stats.process.cpu_percent, stats.published_trend) =
                 (100 + turn, vec![30_000 + turn; 90]);
         }
-        for heard in world.board.gateways.values_mut() {
+        for heard in world.stats_cache.gateways.values_mut() {
             let stats = &mut heard.stats;
             (stats.clients, stats.delivered_per_s) = (100_000 + turn, 900_000.0 + turn as f32);
             (stats.delay_p99_us, stats.process.cpu_percent) = (Some(9_000 + turn), 300 + turn);

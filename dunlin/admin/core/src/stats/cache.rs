@@ -27,7 +27,7 @@ const OPENED: Duration = Duration::from_secs(15);
 
 /// The latest stats of all processes, and the traces of open channels.
 #[derive(Debug, Default)]
-pub struct Board {
+pub struct StatsCache {
     pub nodes: BTreeMap<NodeId, LastStats<NodeStats>>,
     pub gateways: BTreeMap<GatewayId, LastStats<GatewayStats>>,
     pub traces: BTreeMap<ChannelKey, Trace>,
@@ -97,7 +97,7 @@ pub(crate) fn mean_us(timing: &Timing) -> Option<u32> {
         .map(|mean| u32::try_from(mean).unwrap_or(u32::MAX))
 }
 
-impl Board {
+impl StatsCache {
     /// Takes a report.
     pub fn receive(&mut self, now: Timestamp, report: Report) {
         match report {
