@@ -85,7 +85,7 @@ fn messages_between_nodes_keep_their_bytes() {
     check::<wire::Reply>("call-reply");
     check_encoder("beat", wire::Beat::encode);
     check::<pairs::Batch>("batch");
-    check::<pairs::Echo>("echo");
+    check::<pairs::Ack>("echo");
     check::<feed::Notice>("redis-notice");
 }
 

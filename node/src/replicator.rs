@@ -8,8 +8,8 @@
 mod assignment;
 mod conditions;
 mod memory;
+mod streams;
 mod takeovers;
-mod ways;
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -23,9 +23,9 @@ use proto::namespace::Namespaces;
 use proto::shard::ShardId;
 use proto::time::Timestamp;
 use proto_bus::ticks::{self, Ticker};
+use streams::Event;
 use takeovers::Takeovers;
 use tokio::sync::{mpsc, oneshot, watch};
-use ways::Event;
 
 pub(crate) use assignment::ShardAssignment;
 
@@ -87,7 +87,7 @@ struct OwnerStream {
     _in_use: Arc<()>,
 }
 
-/// The task that exchanges batches and echoes with other nodes.
+/// The task that exchanges batches and acks with other nodes.
 pub(crate) struct Replicator {
     me: NodeRef,
     agreement: MapWatch,
@@ -199,7 +199,7 @@ impl Replicator {
                 }
                 // Only continues writes that a stream had no room for.
                 () = poll_fn(|task| {
-                    ways::write(&mut self.outgoing, &mut self.incoming, task);
+                    streams::write(&mut self.outgoing, &mut self.incoming, task);
                     Poll::Pending
                 }) => {}
                 () = tick.tick() => is_due = true,
@@ -211,7 +211,7 @@ impl Replicator {
                 }
                 () = tokio::task::yield_now(), if self.core.has_more() => {}
             }
-            // First, so that the next echo refuses shards that have another owner.
+            // First, so that the next ack refuses shards that have another owner.
             if known.has_changed().unwrap_or(false) {
                 let known = Arc::clone(&known.borrow_and_update());
                 self.follow(known);
@@ -231,7 +231,7 @@ impl Replicator {
             let is_quiet = tick.is_slow();
             self.handle(now, Input::Flush { is_quiet });
             let task = &mut Context::from_waker(Waker::noop());
-            ways::write(&mut self.outgoing, &mut self.incoming, task);
+            streams::write(&mut self.outgoing, &mut self.incoming, task);
         }
     }
 
@@ -281,7 +281,7 @@ impl Replicator {
             self.outgoing
                 .insert(to.clone(), StandbyStream { number, writer });
             let (agreement, events) = (self.agreement.clone(), self.events.clone());
-            tokio::spawn(ways::open(agreement, to.clone(), number, events));
+            tokio::spawn(streams::open(agreement, to.clone(), number, events));
         }
     }
 
@@ -289,7 +289,7 @@ impl Replicator {
     fn take(&mut self, from: NodeId, way: Stream) {
         self.handle(Timestamp::now(), Input::Replaced(&from));
         self.streams += 1;
-        let in_use = ways::accept(way.receive, from.clone(), self.streams, self.events.clone());
+        let in_use = streams::accept(way.receive, from.clone(), self.streams, self.events.clone());
         self.incoming.insert(
             from,
             OwnerStream {
@@ -310,10 +310,10 @@ impl Replicator {
                 way.writer = Some(Writer::new(send));
                 self.handle(now, Input::Opened(&to));
             }
-            Event::Echo { to, number, echo } => {
+            Event::Ack { to, number, ack } => {
                 let is_present = self.outgoing.get(&to).is_some_and(|w| w.number == number);
-                if is_present && echo.from == to {
-                    self.handle(now, Input::Echo(echo));
+                if is_present && ack.from == to {
+                    self.handle(now, Input::Ack(ack));
                 }
             }
             Event::Broke { to, number } => {
@@ -327,7 +327,7 @@ impl Replicator {
                 number,
                 batch,
             } => {
-                // The owner no longer reads echoes on an earlier stream.
+                // The owner no longer reads acks on an earlier stream.
                 let Some(way) = self.incoming.get_mut(&from).filter(|w| w.number == number) else {
                     return;
                 };
@@ -384,11 +384,11 @@ impl Replicator {
                         self.handle(now, Input::Closed(&batch.to));
                     }
                 }
-                Effect::Echo(echo) => {
-                    let way = self.incoming.get_mut(&echo.to.id);
-                    if !way.is_some_and(|way| way.writer.push(&echo)) {
+                Effect::Ack(ack) => {
+                    let way = self.incoming.get_mut(&ack.to.id);
+                    if !way.is_some_and(|way| way.writer.push(&ack)) {
                         // The owner has to open a new stream.
-                        self.incoming.remove(&echo.to.id);
+                        self.incoming.remove(&ack.to.id);
                     }
                 }
                 Effect::Pair(Some(shard), news) => {

@@ -1,7 +1,7 @@
 //! Shell: shares a thread between tasks that have a backlog.
 //!
 //! Tokio lets a task take 128 messages in a row, and each may be a large batch. On a node with one
-//! thread, beats and echoes would wait for all of them.
+//! thread, beats and acks would wait for all of them.
 
 use std::time::Duration;
 

@@ -15,7 +15,7 @@ use gateway_core::step::{Resumption, Step};
 use gateway_core::worker::Input;
 use node_core::cluster::agreed::Agreed;
 use node_core::serving::outbound::{Kind, Parcel};
-use node_core::serving::pairs::{Batch, Echo};
+use node_core::serving::pairs::{Ack, Batch};
 use node_core::shard::effect::ToEgress;
 use node_core::shard::record::Record;
 use proto::channel::ChannelKey;
@@ -68,7 +68,7 @@ pub enum Mistake {
     ReplicasNotSaved,
     /// A node whose disk hangs is chosen as a standby like any other.
     StalledDiskIgnored,
-    /// An owner keeps a standby whose echoes are too late for a lease, and does not report it.
+    /// An owner keeps a standby whose acks are too late for a lease, and does not report it.
     SlowStandbyKept,
     /// An expired publish leaves a hole in the sequence.
     NoSkip,
@@ -88,7 +88,7 @@ pub enum Mistake {
     JoinFromNow,
     /// An owner treats everything it has sent to its standby as confirmed.
     Unconfirmed,
-    /// An owner counts its pair lease from the arrival of the echo.
+    /// An owner counts its pair lease from the arrival of the ack.
     LeaseFromReceipt,
     /// A standby that has become the owner does not report it.
     NoRefusal,
@@ -106,7 +106,7 @@ pub enum Mistake {
     NewLeaderInHaste,
     /// A leader grants leases without confirming that it still leads.
     NoRound,
-    /// A standby that has become the owner reports it a few echoes late.
+    /// A standby that has become the owner reports it a few acks late.
     RefusedLate,
     /// A standby drops a shard that moves, although it should stay its standby.
     ReplicaNotKept,
@@ -263,8 +263,8 @@ struct KnownChannel {
     evicted: bool,
 }
 
-/// By how many echoes refusals are late.
-const LATE_ECHOES: usize = 8;
+/// By how many acks refusals are late.
+const LATE_ACKS: usize = 8;
 
 /// The first version that the owner receives, above all real ones.
 const VERSIONS: u64 = 1 << 40;
@@ -453,14 +453,14 @@ impl NodeMistake {
     }
 
     /// Changes the refusals of a standby.
-    pub fn refuse(&mut self, echo: &mut Echo) {
+    pub fn refuse(&mut self, ack: &mut Ack) {
         match self.mistake {
-            Some(Mistake::NoRefusal) => echo.refused.clear(),
+            Some(Mistake::NoRefusal) => ack.refused.clear(),
             Some(Mistake::RefusedLate) => {
-                let late = self.refused.entry(echo.to.clone()).or_default();
-                late.push_back(std::mem::take(&mut echo.refused));
-                if late.len() > LATE_ECHOES {
-                    echo.refused = late.pop_front().unwrap_or_default();
+                let late = self.refused.entry(ack.to.clone()).or_default();
+                late.push_back(std::mem::take(&mut ack.refused));
+                if late.len() > LATE_ACKS {
+                    ack.refused = late.pop_front().unwrap_or_default();
                 }
             }
             _ => {}
@@ -492,13 +492,13 @@ impl NodeMistake {
         Arc::new(told)
     }
 
-    /// Changes an echo before the owner receives it.
-    pub fn echo(&self, now: Timestamp, echo: &mut Echo) {
+    /// Changes an ack before the owner receives it.
+    pub fn ack(&self, now: Timestamp, ack: &mut Ack) {
         if self.is(Mistake::LeaseFromReceipt) {
-            echo.sent_at = now.0;
+            ack.sent_at = now.0;
         }
         if self.is(Mistake::StandbyRefusalIgnored) {
-            echo.refused_apps = Default::default();
+            ack.refused_apps = Default::default();
         }
     }
 

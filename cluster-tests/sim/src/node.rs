@@ -156,8 +156,8 @@ pub struct Outgoing {
     pub datagrams: Vec<(u64, Bytes)>,
     /// Batches for standbys.
     pub batches: Vec<(NodeRef, Bytes)>,
-    /// Echoes for owners.
-    pub echoes: Vec<(NodeRef, Bytes)>,
+    /// Acks for owners.
+    pub acks: Vec<(NodeRef, Bytes)>,
     /// Commands to be committed.
     pub proposals: Vec<Command>,
     /// The number of shards that have continued from a partial copy.

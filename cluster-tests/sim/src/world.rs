@@ -23,8 +23,8 @@ mod samples;
 mod service;
 mod split;
 mod status;
+mod streams;
 mod strikes;
-mod ways;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
@@ -57,7 +57,7 @@ use super::workload::{self, CHANNELS, Client};
 use agreeing::Proposal;
 use leading::Membership;
 use leases::Beat;
-use ways::{Passage, Ways};
+use streams::{Passage, Ways};
 
 /// How long healing may take after every process runs.
 pub const HEALING: Duration = Duration::from_secs(10);

@@ -405,7 +405,7 @@ async fn a_dead_standby_delays_only_its_own_channels() -> Result<()> {
     Ok(())
 }
 
-/// Copying all shards takes seconds here, and a standby is dropped after 400 ms without an echo.
+/// Copying all shards takes seconds here, and a standby is dropped after 400 ms without an ack.
 #[tokio::test]
 async fn shards_get_new_standbys_over_a_slow_network() -> Result<()> {
     let (mut cluster, proxies) = behind_proxies(LogKind::draw(), true).await?;

@@ -43,7 +43,7 @@ pub(crate) use eviction::Round;
 pub use summary::Summary;
 pub use usage::{Account, Kind, Usage};
 
-/// Most apps that are refused by name, because the names travel in each echo.
+/// Most apps that are refused by name, because the names travel in each ack.
 const NAMED_MAX: usize = 256;
 
 /// How often a task reports while its shards change little.

@@ -27,7 +27,7 @@ use super::cluster::{
     ReplicaSet, Standby,
 };
 use super::serving::checkpoint::ShardCheckpoint;
-use super::serving::pairs::{Batch, Confirmation, Echo};
+use super::serving::pairs::{Ack, Batch, Confirmation};
 use super::shard::record::Changes;
 use super::shard::record::{
     Begin, ChannelPiece, Fragment, KeyPiece, PresencePiece, PublishRecord, Record, RosterPiece,
@@ -348,7 +348,7 @@ fn records() -> Vec<Record> {
 }
 
 #[test]
-fn golden_batches_and_echoes() {
+fn golden_batches_and_acks() {
     let batch = Batch {
         from: node("n1", 2),
         to: node("n2", 3),
@@ -369,7 +369,7 @@ fn golden_batches_and_echoes() {
     );
     assert_eq!(Batch::decode(&wire::encode(&batch)), Ok(batch));
     assert!(Batch::decode(&[9]).unwrap_err().contains("version 9"));
-    let echo = Echo {
+    let ack = Ack {
         from: node("n2", 3),
         to: node("n1", 2),
         sent_at: 123_456,
@@ -385,7 +385,7 @@ fn golden_batches_and_echoes() {
         refused_apps: crate::budget::Refused::None,
     };
     check(
-        &echo,
+        &ack,
         &expect!["019692a26e320392a26e3102ce0001e2409192000991940108022b91920107"],
     );
     let grant = Grant {
@@ -416,7 +416,7 @@ fn golden_additions_of_format_2() {
             "019381a6636c6f73656491cf1122334455667788a76469736d69737381a77075626c6973689892a267314d030292a3617070a4726f6f6dcf11223344556677889505a76d657373616765a568656c6c6f920c22ce000f424092c41000000000000000000000000000000006c41000000000000000000000000000000007c3"
         ],
     );
-    let echo = Echo {
+    let ack = Ack {
         from: node("b", 3),
         to: node("a", 2),
         sent_at: 1,
@@ -427,7 +427,7 @@ fn golden_additions_of_format_2() {
         refused_apps: crate::budget::Refused::Apps(Arc::new([key().app].into())),
     };
     check(
-        &echo,
+        &ack,
         &expect!["019792a1620392a161020190909081a46170707391a3617070"],
     );
     let (node, state) = (node("b", 3), Replica::Restored);

@@ -3,7 +3,7 @@
 //! ```text
 //!   owner's node                                       standby's node
 //!   Shards ── Shard ──▶ Pairs ══ batches ══▶ Replicas ── Shard::replay
-//!      ▲                  │  ◀═══ echoes ═══     │
+//!      ▲                  │  ◀════ acks ════     │
 //!      └── leases ────────┘                      └─▶ Begin: the standby becomes the owner
 //! ```
 //!

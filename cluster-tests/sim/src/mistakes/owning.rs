@@ -88,7 +88,7 @@ impl NodeMistake {
             };
             if !(0..agreed.shards.len() as u16).any(|shard| counts(&shard)) {
                 *lease = PairLease::new(Timestamp(0));
-                lease.echo(FOR_EVER, FOR_EVER);
+                lease.ack(FOR_EVER, FOR_EVER);
             }
         }
     }

@@ -162,17 +162,17 @@ impl Node {
         self.tell(now, replicator::Input::Batch(batch), trace, out);
     }
 
-    /// An echo of a standby has arrived.
-    pub fn receive_echo(
+    /// An ack of a standby has arrived.
+    pub fn receive_ack(
         &mut self,
         now: Timestamp,
         bytes: &[u8],
         trace: &mut Trace,
         out: &mut Outgoing,
     ) {
-        let mut echo = wire::decode(bytes).expect("nodes of one version understand each other");
-        self.mistake.echo(now, &mut echo);
-        self.tell(now, replicator::Input::Echo(echo), trace, out);
+        let mut ack = wire::decode(bytes).expect("nodes of one version understand each other");
+        self.mistake.ack(now, &mut ack);
+        self.tell(now, replicator::Input::Ack(ack), trace, out);
         self.flush(now, trace, out);
         self.run(now, trace, out);
     }
@@ -278,11 +278,10 @@ impl Node {
                 Effect::Send(batch) => out
                     .batches
                     .push((batch.to.clone(), wire::encode(&batch).into())),
-                Effect::Echo(mut echo) => {
-                    self.mistake.refuse(&mut echo);
-                    self.check_format(!echo.refused_apps.is_none(), "refused apps", trace);
-                    out.echoes
-                        .push((echo.to.clone(), wire::encode(&echo).into()));
+                Effect::Ack(mut ack) => {
+                    self.mistake.refuse(&mut ack);
+                    self.check_format(!ack.refused_apps.is_none(), "refused apps", trace);
+                    out.acks.push((ack.to.clone(), wire::encode(&ack).into()));
                 }
                 Effect::Pair(shard, news) => {
                     let its = shard.map(|shard| usize::from(shard.0) % WORKERS);

@@ -337,7 +337,7 @@ fn a_leader_that_grants_without_a_quorum_round_is_found() {
 }
 
 #[test]
-fn a_standby_that_refuses_an_echo_too_late_is_found() {
+fn a_standby_that_refuses_an_ack_too_late_is_found() {
     breaks(Mistake::RefusedLate, &["one_owner"]);
 }
 

@@ -1,4 +1,4 @@
-//! A standby confirms records only when they are on its disk. The rest of an echo does
+//! A standby confirms records only when they are on its disk. The rest of an ack does
 //! [not wait](super::postponed) for that, so that a slow disk does not end the owner's lease. Without durable channels,
 //! only the reports about syncs wait.
 
@@ -8,7 +8,7 @@ use std::time::Duration;
 use proto::shard::ShardId;
 use proto::time::Timestamp;
 
-use crate::serving::pairs::Echo;
+use crate::serving::pairs::Ack;
 
 /// If no sync is completed for this long, or for twice the duration of the last one, the standby
 /// reports its copies as lost, and owners go on without it.
@@ -34,9 +34,9 @@ pub struct Confirmations {
     /// The number of the last write of each shard.
     latest: BTreeMap<ShardId, u64>,
     /// Confirmations, each with the write for which it waits, and since when.
-    held: VecDeque<(u64, Timestamp, Echo)>,
+    held: VecDeque<(u64, Timestamp, Ack)>,
     /// The same for reports about syncs.
-    reports: VecDeque<(u64, Timestamp, Echo)>,
+    reports: VecDeque<(u64, Timestamp, Ack)>,
     is_stalled: bool,
 }
 
@@ -48,44 +48,44 @@ impl Confirmations {
         self.written
     }
 
-    /// Takes the reports about syncs out of an echo. Returns the number of the write for which they wait.
-    pub fn hold_reports(&mut self, now: Timestamp, echo: &mut Echo) -> Option<u64> {
-        if echo.synced.is_empty() {
+    /// Takes the reports about syncs out of an ack. Returns the number of the write for which they wait.
+    pub fn hold_reports(&mut self, now: Timestamp, ack: &mut Ack) -> Option<u64> {
+        if ack.synced.is_empty() {
             return None;
         }
         self.written += 1;
-        let later = Echo {
-            synced: std::mem::take(&mut echo.synced),
-            ..later(echo)
+        let later = Ack {
+            synced: std::mem::take(&mut ack.synced),
+            ..later(ack)
         };
         self.reports.push_back((self.written, now, later));
         Some(self.written)
     }
 
-    /// Takes the confirmations out of an echo that have to wait. Returns whether there are any.
-    pub fn hold(&mut self, now: Timestamp, echo: &mut Echo) -> bool {
+    /// Takes the confirmations out of an ack that have to wait. Returns whether there are any.
+    pub fn hold(&mut self, now: Timestamp, ack: &mut Ack) -> bool {
         let waits = |shard| {
             self.latest
                 .get(&shard)
                 .is_some_and(|write| *write > self.synced)
         };
-        let confirmed: Vec<_> = echo
+        let confirmed: Vec<_> = ack
             .confirmed
             .extract_if(.., |confirmation| waits(confirmation.shard))
             .collect();
         if confirmed.is_empty() {
             return false;
         }
-        let later = Echo {
+        let later = Ack {
             confirmed,
-            ..later(echo)
+            ..later(ack)
         };
         self.held.push_back((self.written, now, later));
         true
     }
 
-    /// All writes up to this one are on disk, unless some were left out. Returns the echoes to send.
-    pub fn synced(&mut self, number: u64, is_written: bool) -> Vec<Echo> {
+    /// All writes up to this one are on disk, unless some were left out. Returns the acks to send.
+    pub fn synced(&mut self, number: u64, is_written: bool) -> Vec<Ack> {
         assert!(
             (self.synced..=self.written).contains(&number),
             "write {number} is synced after {}, of {}",
@@ -94,26 +94,26 @@ impl Confirmations {
         );
         (self.synced, self.is_stalled) = (number, false);
         let due = self.held.partition_point(|(write, ..)| *write <= number);
-        let mut echoes = Vec::from_iter(self.held.drain(..due).map(|(.., echo)| echo));
+        let mut acks = Vec::from_iter(self.held.drain(..due).map(|(.., ack)| ack));
         let due = self.reports.partition_point(|(write, ..)| *write <= number);
-        echoes.extend(self.report(due, is_written));
-        echoes
+        acks.extend(self.report(due, is_written));
+        acks
     }
 
-    fn report(&mut self, count: usize, is_written: bool) -> impl Iterator<Item = Echo> {
-        self.reports.drain(..count).map(move |(.., mut echo)| {
-            for report in &mut echo.synced {
+    fn report(&mut self, count: usize, is_written: bool) -> impl Iterator<Item = Ack> {
+        self.reports.drain(..count).map(move |(.., mut ack)| {
+            for report in &mut ack.synced {
                 report.is_written = is_written;
             }
-            echo
+            ack
         })
     }
 
-    /// Gives up if the disk does not answer. Returns the echoes to send.
-    pub fn tick(&mut self, now: Timestamp, last: LastSync) -> Vec<Echo> {
+    /// Gives up if the disk does not answer. Returns the acks to send.
+    pub fn tick(&mut self, now: Timestamp, last: LastSync) -> Vec<Ack> {
         let late =
             (self.reports).partition_point(|(_, since, _)| now.since(*since) >= SYNC_TIMEOUT);
-        let mut echoes = Vec::from_iter(self.report(late, false));
+        let mut acks = Vec::from_iter(self.report(late, false));
         let patience = PATIENCE_MIN.max(2 * last.duration);
         let waited = |since: Timestamp| now.since(since.max(last.ended_at));
         if self
@@ -121,19 +121,19 @@ impl Confirmations {
             .front()
             .is_none_or(|(_, since, _)| waited(*since) < patience)
         {
-            return echoes;
+            return acks;
         }
         self.is_stalled = true;
-        let lose = |(.., mut echo): (u64, Timestamp, Echo)| {
-            echo.lost = echo
+        let lose = |(.., mut ack): (u64, Timestamp, Ack)| {
+            ack.lost = ack
                 .confirmed
                 .drain(..)
                 .map(|confirmation| (confirmation.shard, confirmation.fence))
                 .collect();
-            echo
+            ack
         };
-        echoes.extend(self.held.drain(..).map(lose));
-        echoes
+        acks.extend(self.held.drain(..).map(lose));
+        acks
     }
 
     /// Whether the disk has not answered since the standby gave up.
@@ -142,14 +142,14 @@ impl Confirmations {
     }
 }
 
-/// An empty echo for later. It has no time, so that it extends no lease, even on a later stream.
-fn later(echo: &Echo) -> Echo {
-    Echo {
+/// An empty ack for later. It has no time, so that it extends no lease, even on a later stream.
+fn later(ack: &Ack) -> Ack {
+    Ack {
         sent_at: 0,
         confirmed: Vec::new(),
         lost: Vec::new(),
         synced: Vec::new(),
-        ..echo.clone()
+        ..ack.clone()
     }
 }
 
@@ -161,7 +161,7 @@ mod tests {
     use super::*;
     use crate::serving::pairs::{Confirmation, SyncReport};
 
-    fn echo(shards: &[u16]) -> Echo {
+    fn ack(shards: &[u16]) -> Ack {
         let node = NodeRef {
             id: "n".parse().unwrap(),
             incarnation: Incarnation(1),
@@ -172,7 +172,7 @@ mod tests {
             fill: 1,
             number: 7,
         };
-        Echo {
+        Ack {
             from: node.clone(),
             to: node,
             sent_at: 5,
@@ -195,7 +195,7 @@ mod tests {
     fn a_slow_disk_has_twice_the_time_of_its_last_sync() {
         let mut held = Confirmations::default();
         held.write(ShardId(1));
-        held.hold(Timestamp(0), &mut echo(&[1]));
+        held.hold(Timestamp(0), &mut ack(&[1]));
         assert_eq!(held.tick(Timestamp(4_399), sync(1_400, 1_500)), []);
         assert_eq!(held.tick(Timestamp(4_400), sync(1_400, 1_500)).len(), 1);
     }
@@ -204,15 +204,15 @@ mod tests {
     fn only_shards_with_unsynced_records_wait() {
         let mut held = Confirmations::default();
         let (first, second) = (held.write(ShardId(1)), held.write(ShardId(1)));
-        let mut at_once = echo(&[1, 2]);
+        let mut at_once = ack(&[1, 2]);
         held.hold(Timestamp(0), &mut at_once);
-        assert_eq!(at_once, echo(&[2]));
+        assert_eq!(at_once, ack(&[2]));
         assert_eq!(held.synced(first, true), []);
         assert_eq!(
             held.synced(second, true),
-            [Echo {
+            [Ack {
                 sent_at: 0,
-                ..echo(&[1])
+                ..ack(&[1])
             }]
         );
     }
@@ -228,13 +228,13 @@ mod tests {
         };
         let mut held = Confirmations::default();
         let ask = |held: &mut Confirmations| {
-            let mut at_once = Echo {
+            let mut at_once = Ack {
                 synced: vec![report(true)],
-                ..echo(&[1])
+                ..ack(&[1])
             };
             let write = held.hold_reports(Timestamp(0), &mut at_once).unwrap();
             held.hold(Timestamp(0), &mut at_once);
-            assert_eq!(at_once, echo(&[1]));
+            assert_eq!(at_once, ack(&[1]));
             write
         };
         for is_written in [true, false] {
@@ -257,15 +257,15 @@ mod tests {
     fn a_disk_that_hangs_makes_the_copy_lost_and_never_confirmed() {
         let mut held = Confirmations::default();
         let write = held.write(ShardId(1));
-        held.hold(Timestamp(0), &mut echo(&[1]));
+        held.hold(Timestamp(0), &mut ack(&[1]));
         assert_eq!(held.tick(Timestamp(1_999), sync(0, 1)), []);
         let lost = vec![(ShardId(1), Fence(3))];
         assert_eq!(
             held.tick(Timestamp(2_000), sync(0, 1)),
-            [Echo {
+            [Ack {
                 sent_at: 0,
                 lost,
-                ..echo(&[])
+                ..ack(&[])
             }]
         );
         assert!(held.is_stalled());

@@ -2,12 +2,12 @@
 //! whatever the number of shards. A connection is ordered and reliable until it breaks.
 //!
 //! A batch contains the time at which it was sent, by the owner's clock. The standby's
-//! echo returns this time. The **pair lease** lasts until 300 ms after it: until then,
+//! ack returns this time. The **pair lease** lasts until 300 ms after it: until then,
 //! the standby has promised not to become the owner of any shard that this node owns.
-//! So clocks of different machines are never compared, and a slow echo only shortens
+//! So clocks of different machines are never compared, and a slow ack only shortens
 //! the lease. A batch is sent at least every 50 ms, or every 100 ms by an idle node.
 //!
-//! Changes leave in batches of bounded size, as fast as the standby echoes them (`flow`). After a
+//! Changes leave in batches of bounded size, as fast as the standby acks them (`flow`). After a
 //! new connection, everything unconfirmed of all shards is queued at once.
 
 mod flow;
@@ -62,7 +62,7 @@ impl Batch {
 
 /// What a standby's node answers.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
-pub struct Echo {
+pub struct Ack {
     /// The standby.
     pub from: NodeRef,
     /// The owner.
@@ -70,8 +70,8 @@ pub struct Echo {
     /// [`Batch::sent_at`] of the newest answered batch, or 0.
     pub sent_at: u64,
     /// Shards that have another owner, under a higher fence, unless the standby stays one.
-    /// They are processed before the rest of the echo. A standby that knows another owner
-    /// never sends an echo without reporting it.
+    /// They are processed before the rest of the ack. A standby that knows another owner
+    /// never sends an ack without reporting it.
     pub refused: Vec<(ShardId, Fence)>,
     /// The records that the standby has.
     pub confirmed: Vec<Confirmation>,
@@ -86,7 +86,7 @@ pub struct Echo {
 }
 
 /// Fields are encoded by position, so only trailing ones can be omitted.
-impl Serialize for Echo {
+impl Serialize for Ack {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         let has_synced = !self.synced.is_empty();
         let has_apps = has_synced || !self.refused_apps.is_none();
@@ -107,7 +107,7 @@ impl Serialize for Echo {
     }
 }
 
-impl Echo {
+impl Ack {
     /// Like [`wire::decode`], but copies no text.
     ///
     /// # Errors
@@ -231,17 +231,17 @@ impl Pairs {
         self.send(now, |_| true, effects);
     }
 
-    /// Whether each standby has echoed the last batch.
-    pub fn are_all_echoed(&self) -> bool {
+    /// Whether each standby has acked the last batch.
+    pub fn are_all_acked(&self) -> bool {
         let mut pairs = self.pairs.values();
-        pairs.all(|pair| pair.lease.echoed() >= pair.sent_at)
+        pairs.all(|pair| pair.lease.acked() >= pair.sent_at)
     }
 
-    /// Whether an echo is overdue, even for an idle node. A lease may then end soon.
+    /// Whether an ack is overdue, even for an idle node. A lease may then end soon.
     pub fn is_any_late(&self, now: Timestamp) -> bool {
-        let is_late = |echoed| now.since(echoed) >= PAIR_BEAT_IDLE + PAIR_BEAT;
+        let is_late = |acked| now.since(acked) >= PAIR_BEAT_IDLE + PAIR_BEAT;
         let mut pairs = self.pairs.values();
-        pairs.any(|pair| pair.lease.echoed().is_none_or(is_late))
+        pairs.any(|pair| pair.lease.acked().is_none_or(is_late))
     }
 
     /// The nodes that need a connection.
@@ -284,38 +284,38 @@ impl Pairs {
         }
     }
 
-    /// How long the batches have taken that an echo confirms.
-    pub fn lags(&mut self, now: Timestamp, echo: &Echo, observe: impl FnMut(Duration)) {
-        if let Some(pair) = self.pairs.get_mut(&echo.from) {
-            pair.unconfirmed.confirm(now, &echo.confirmed, observe);
+    /// How long the batches have taken that an ack confirms.
+    pub fn lags(&mut self, now: Timestamp, ack: &Ack, observe: impl FnMut(Duration)) {
+        if let Some(pair) = self.pairs.get_mut(&ack.from) {
+            pair.unconfirmed.confirm(now, &ack.confirmed, observe);
         }
     }
 
     /// A standby has answered.
-    pub fn echo(&mut self, now: Timestamp, echo: Echo, effects: &mut Vec<Effect>) {
-        if echo.to != self.me {
+    pub fn ack(&mut self, now: Timestamp, ack: Ack, effects: &mut Vec<Effect>) {
+        if ack.to != self.me {
             return;
         }
-        let Some(pair) = self.pairs.get_mut(&echo.from) else {
+        let Some(pair) = self.pairs.get_mut(&ack.from) else {
             return;
         };
-        let from = &echo.from;
-        let refused = echo.refused.into_iter();
+        let from = &ack.from;
+        let refused = ack.refused.into_iter();
         effects.extend(refused.map(|(shard, fence)| Effect::Refused(from.clone(), shard, fence)));
-        // An echo without a time has waited for the disk, so it is out of date.
-        if echo.sent_at > 0 {
-            pair.lease.echo(now, Timestamp(echo.sent_at));
-            pair.flow.echo(now, Timestamp(echo.sent_at));
-            if echo.refused_apps != pair.refused_apps {
-                pair.refused_apps = echo.refused_apps.clone();
-                effects.push(Effect::RefusedApps(from.clone(), echo.refused_apps));
+        // An ack without a time has waited for the disk, so it is out of date.
+        if ack.sent_at > 0 {
+            pair.lease.ack(now, Timestamp(ack.sent_at));
+            pair.flow.ack(now, Timestamp(ack.sent_at));
+            if ack.refused_apps != pair.refused_apps {
+                pair.refused_apps = ack.refused_apps.clone();
+                effects.push(Effect::RefusedApps(from.clone(), ack.refused_apps));
             }
         }
-        let lost = echo.lost.into_iter();
+        let lost = ack.lost.into_iter();
         effects.extend(lost.map(|(shard, fence)| Effect::Lost(from.clone(), shard, fence)));
-        let confirmed = echo.confirmed.into_iter();
+        let confirmed = ack.confirmed.into_iter();
         effects.extend(confirmed.map(|confirmed| Effect::Confirmed(from.clone(), confirmed)));
-        let synced = echo.synced.into_iter();
+        let synced = ack.synced.into_iter();
         effects.extend(synced.map(|report| Effect::Synced(from.clone(), report)));
     }
 
@@ -395,8 +395,8 @@ mod tests {
         }
     }
 
-    fn echo_of(sent_at: u64) -> Echo {
-        Echo {
+    fn ack_of(sent_at: u64) -> Ack {
+        Ack {
             from: node("standby"),
             to: node("owner"),
             sent_at,
@@ -408,16 +408,16 @@ mod tests {
         }
     }
 
-    /// A pair whose idle beat at 1,000 ms was echoed.
+    /// A pair whose idle beat at 1,000 ms was acked.
     fn idle_pair() -> Pairs {
         let (now, to) = (Timestamp(1_000), node("standby"));
         let (mut pairs, mut effects) = (Pairs::new(node("owner")), Vec::new());
         pairs.push(now, to.clone(), part(0, 0));
         pairs.opened(now, &to, &mut effects);
         pairs.tick_idle(now, &mut effects);
-        assert!(!pairs.are_all_echoed() && pairs.is_any_late(now));
-        pairs.echo(now, echo_of(now.0), &mut effects);
-        assert!(pairs.are_all_echoed());
+        assert!(!pairs.are_all_acked() && pairs.is_any_late(now));
+        pairs.ack(now, ack_of(now.0), &mut effects);
+        assert!(pairs.are_all_acked());
         pairs
     }
 
@@ -442,15 +442,15 @@ mod tests {
     /// Returns the milliseconds that it takes, and those without a lease.
     fn transfer(round_trip: u64, bytes_per_ms: usize) -> (u64, usize) {
         let (mut pairs, to) = (idle_pair(), node("standby"));
-        let (mut echoes, mut shards) = (std::collections::VecDeque::new(), Vec::new());
+        let (mut acks, mut shards) = (std::collections::VecDeque::new(), Vec::new());
         let (mut busy_until, mut lapsed) = (0, 0);
         for now in (1_001..200_000).map(Timestamp) {
             if now.0 == 2_000 {
                 (0..4_096).for_each(|shard| pairs.push(now, to.clone(), part(shard, 16 * 1_024)));
             }
             let mut effects = Vec::new();
-            while let Some((_, sent_at)) = echoes.pop_front_if(|(at, _)| *at <= now.0) {
-                pairs.echo(now, echo_of(sent_at), &mut effects);
+            while let Some((_, sent_at)) = acks.pop_front_if(|(at, _)| *at <= now.0) {
+                pairs.ack(now, ack_of(sent_at), &mut effects);
             }
             pairs.tick(now, &mut effects);
             for effect in effects {
@@ -460,7 +460,7 @@ mod tests {
                 assert!(batch.parts.len() <= 65, "a batch is bounded");
                 busy_until =
                     now.0.max(busy_until) + (batch.parts.len() * 16 * 1_024 / bytes_per_ms) as u64;
-                echoes.push_back((busy_until + round_trip, batch.sent_at));
+                acks.push_back((busy_until + round_trip, batch.sent_at));
                 shards.extend(batch.parts.iter().map(|part| part.shard.0));
             }
             lapsed += usize::from(!pairs.leases()[&to].holds(now));

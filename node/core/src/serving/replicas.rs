@@ -1,9 +1,9 @@
 //! The replicas that a node holds as a standby, and when it becomes their owner.
 //!
-//! A standby applies the records of the owner in order and echoes each batch. The echo
+//! A standby applies the records of the owner in order and acks each batch. The ack
 //! is a promise: this node serves no shard of that owner before [`may_serve_from`]. When
 //! the shard map makes this node the owner, it does two things. First it refuses the
-//! earlier fence: from now on, every echo reports the new owner. Then it waits until no
+//! earlier fence: from now on, every ack reports the new owner. Then it waits until no
 //! earlier owner can have a lease from it, or until the previous owner has stopped
 //! ([`Record::Release`]). Records that still arrive from the previous owner are applied,
 //! too. No client has seen their effects, and all remaining replicas receive the same. If
@@ -30,8 +30,7 @@ use proto::shard::{Fence, ShardId};
 use proto::time::Timestamp;
 
 use super::checkpoint::ShardCheckpoint;
-use super::handoff::HANDOFF_TIMEOUT;
-use super::pairs::{Batch, Confirmation, Echo, SyncReport};
+use super::pairs::{Ack, Batch, Confirmation, SyncReport};
 use crate::budget::{Refused, Round};
 use crate::cluster::agreed::Agreed;
 use crate::cluster::lease::may_serve_from;
@@ -41,7 +40,7 @@ use crate::shard::record::Changes;
 use crate::shard::record::{Record, StandbyProgress};
 use crate::shard::{Shard, Tenure};
 
-/// After this time without an echo, an owner is forgotten. Much longer than any lease.
+/// After this time without an ack, an owner is forgotten. Much longer than any lease.
 const FORGET: Duration = Duration::from_secs(60);
 /// After this silence of its owner, a shard counts as not served.
 const OWNER_SILENCE: Duration = Duration::from_secs(1);
@@ -49,8 +48,8 @@ const OWNER_SILENCE: Duration = Duration::from_secs(1);
 /// What is to be done.
 #[derive(Debug)]
 pub enum Effect {
-    /// Send an echo to an owner.
-    Echo(Echo),
+    /// Send an ack to an owner.
+    Ack(Ack),
     /// Begin to serve a shard, with this state.
     Begin(Box<Succession>),
 }
@@ -129,7 +128,7 @@ struct Replica {
 #[derive(Debug)]
 struct PendingTakeover {
     fence: Fence,
-    /// The earlier owners that may still have a lease, and until when. Later echoes refuse
+    /// The earlier owners that may still have a lease, and until when. Later acks refuse
     /// them.
     earlier: Vec<(NodeRef, Timestamp)>,
     /// The standbys that are recorded as in sync.
@@ -142,8 +141,8 @@ struct PendingTakeover {
 /// What this node has sent to an owner.
 #[derive(Debug, Default)]
 struct Owner {
-    /// The time of the last echo.
-    echoed: Option<Timestamp>,
+    /// The time of the last ack.
+    acked: Option<Timestamp>,
     /// The shards with other owners were reported to this owner up to this version of the map, on
     /// this connection.
     refused_through: u64,
@@ -207,7 +206,7 @@ impl Replicas {
             shard.close_epochs(self.agreed.format);
             self.has_had_revocations |= shard.has_revocations();
             let mut replica = Replica::new(self.me.clone(), fence, 0, shard);
-            // An earlier incarnation of this node may have sent an echo until just now.
+            // An earlier incarnation of this node may have sent an ack until just now.
             replica.waits_until = waits.then(|| may_serve_from(now));
             self.replicas.insert(id, Box::new(replica));
         }
@@ -282,8 +281,8 @@ impl Replicas {
             } else if self.begun.get(&id).is_none_or(|begun| *begun < fence) {
                 self.begun.insert(id, fence);
                 let until = |owner: &NodeRef| {
-                    let echoed = self.owners.get(owner)?.echoed?;
-                    Some((owner.clone(), may_serve_from(echoed)))
+                    let acked = self.owners.get(owner)?.acked?;
+                    Some((owner.clone(), may_serve_from(acked)))
                 };
                 let kept = self.replicas.get(&id);
                 let own = kept.and_then(|kept| Some((self.me.clone(), kept.waits_until?)));
@@ -303,8 +302,8 @@ impl Replicas {
 
     /// When an owner has last sent a batch, at the latest. Unknown for a copy from this node's own disk.
     fn last_batch(&self, now: Timestamp, owner: &NodeRef) -> Timestamp {
-        match self.owners.get(owner).and_then(|owner| owner.echoed) {
-            Some(echoed) => echoed,
+        match self.owners.get(owner).and_then(|owner| owner.acked) {
+            Some(acked) => acked,
             None if *owner == self.me => now,
             None => Timestamp(now.0.saturating_sub(FORGET.as_millis() as u64)),
         }
@@ -402,9 +401,9 @@ impl Replicas {
         };
         let is_needed = replica.shard.has_fed_channels()
             || self.namespaces.has_unreplicated() && !replica.has_unreplicated;
-        let echoed = self.owners.get(&replica.owner).and_then(|it| it.echoed);
+        let acked = self.owners.get(&replica.owner).and_then(|it| it.acked);
         is_needed
-            && echoed.is_some_and(|at| now < may_serve_from(at))
+            && acked.is_some_and(|at| now < may_serve_from(at))
             && now.since(coming.since) < HANDOFF_TIMEOUT
     }
 
@@ -415,11 +414,11 @@ impl Replicas {
 
     /// An owner has sent a batch.
     pub fn batch(&mut self, now: Timestamp, batch: Batch, effects: &mut Vec<Effect>) {
-        // An echo after a checkpoint of the replicas would let owners acknowledge what it lacks.
+        // An ack after a checkpoint of the replicas would let owners acknowledge what it lacks.
         if batch.to != self.me || (self.rests && !self.agreed.format.is_one()) {
             return;
         }
-        let mut echo = Echo {
+        let mut ack = Ack {
             from: self.me.clone(),
             to: batch.from.clone(),
             sent_at: batch.sent_at,
@@ -432,10 +431,10 @@ impl Replicas {
         let shards = batch.parts.iter().map(|part| part.shard);
         let coming = Vec::from_iter(shards.filter(|shard| self.coming.contains_key(shard)));
         for part in batch.parts {
-            self.part(now, &batch.from, part, &mut echo);
+            self.part(now, &batch.from, part, &mut ack);
         }
-        self.owners.entry(batch.from).or_default().echoed = Some(now);
-        effects.push(Effect::Echo(echo));
+        self.owners.entry(batch.from).or_default().acked = Some(now);
+        effects.push(Effect::Ack(ack));
         for shard in coming {
             self.begin_one(now, shard, effects);
         }
@@ -452,19 +451,19 @@ impl Replicas {
         // Old incarnations of nodes never return.
         let is_recent = |at: Timestamp| now.since(at) < FORGET;
         self.owners
-            .retain(|_, owner| owner.echoed.is_some_and(is_recent));
+            .retain(|_, owner| owner.acked.is_some_and(is_recent));
     }
 
     fn age(&mut self, now: Timestamp) {
         let mut quota = Quota::default();
         while let Some(id) = self.unaged.last() {
             if let Some(replica) = self.replicas.get_mut(id) {
-                let echoed = self
+                let acked = self
                     .owners
                     .get(&replica.owner)
-                    .and_then(|owner| owner.echoed);
+                    .and_then(|owner| owner.acked);
                 let is_served =
-                    self.has_lease && echoed.is_some_and(|at| now.since(at) < OWNER_SILENCE);
+                    self.has_lease && acked.is_some_and(|at| now.since(at) < OWNER_SILENCE);
                 replica.shard.age(now, is_served, &mut quota);
             }
             if quota.is_spent() {
@@ -523,7 +522,7 @@ impl Replicas {
             .collect()
     }
 
-    fn part(&mut self, now: Timestamp, from: &NodeRef, part: Changes, echo: &mut Echo) {
+    fn part(&mut self, now: Timestamp, from: &NodeRef, part: Changes, ack: &mut Ack) {
         let Changes {
             shard,
             fence,
@@ -548,14 +547,14 @@ impl Replicas {
         // remaining standby, still applies the records of that owner.
         let is_kept = known.as_ref().is_some_and(|known| known.fence == fence);
         if let Some(floor) = floor.filter(|floor| fence < *floor && !is_kept) {
-            echo.refused.push((shard, floor));
+            ack.refused.push((shard, floor));
             return;
         }
         if known.as_ref().is_some_and(|known| known.fence > fence) {
             return;
         }
         if self.is_disk_full {
-            echo.lost.push((shard, fence));
+            ack.lost.push((shard, fence));
             return;
         }
         let tenure = || Tenure {
@@ -584,7 +583,7 @@ impl Replicas {
                     known.shard.attach(tenure());
                 }
                 _ => {
-                    echo.lost.push((shard, fence));
+                    ack.lost.push((shard, fence));
                     return;
                 }
             }
@@ -615,7 +614,7 @@ impl Replicas {
                     Record::Whole if replica.is_filling => replica.is_filling = false,
                     Record::Whole => replica.has_unreplicated = true,
                     Record::Revocations(_) => self.has_had_revocations = true,
-                    Record::Sync(number) => echo.synced.push(SyncReport {
+                    Record::Sync(number) => ack.synced.push(SyncReport {
                         shard,
                         fence,
                         fill,
@@ -641,7 +640,7 @@ impl Replicas {
                 records: durable,
             });
         }
-        echo.confirmed.push(Confirmation {
+        ack.confirmed.push(Confirmation {
             shard,
             fence,
             fill,

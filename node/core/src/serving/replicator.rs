@@ -1,8 +1,8 @@
 //! Replication at one node, as owner and as standby, and the node's leases. It is one state machine, so
-//! that an echo never overtakes an earlier refusal.
+//! that an ack never overtakes an earlier refusal.
 //!
 //! ```text
-//!   workers ──records, proposals──▶ Replicator ◀──batches, echoes──▶ other nodes
+//!   workers ──records, proposals──▶ Replicator ◀──batches, acks──▶ other nodes
 //!      ▲  ▲                         │  Pairs, Replicas
 //!      │  └───confirmations─────────┤  Confirmations ◀── syncs ── log
 //!      └──────────leases────────────┘  NodeLease ◀── renewals ──▶ leader
@@ -20,7 +20,7 @@ use proto::namespace::Namespaces;
 use proto::shard::ShardId;
 use proto::time::Timestamp;
 
-use super::pairs::{self, Batch, Echo, Pairs};
+use super::pairs::{self, Ack, Batch, Pairs};
 use super::replicas::{self, Replicas, Succession};
 use crate::cluster::agreed::Agreed;
 use crate::cluster::lease::{Grant, NodeLease};
@@ -56,10 +56,10 @@ pub enum Input<'a> {
     /// The stream to a standby has broken.
     Closed(&'a NodeRef),
     /// A standby has answered.
-    Echo(Echo),
+    Ack(Ack),
     /// An owner has opened a stream to this node.
     Accepted(&'a NodeRef),
-    /// Echoes to an owner will take another stream.
+    /// Acks to an owner will take another stream.
     Replaced(&'a NodeId),
     /// An owner has sent a batch.
     Batch(Batch),
@@ -97,8 +97,8 @@ pub enum Input<'a> {
 pub enum Effect {
     /// Send a batch to its standby.
     Send(Batch),
-    /// Send an echo to its owner.
-    Echo(Echo),
+    /// Send an ack to its owner.
+    Ack(Ack),
     /// News of a standby for the worker of this shard, or for all workers.
     Pair(Option<ShardId>, pairs::Effect),
     /// Give a shard to its worker.
@@ -241,10 +241,10 @@ impl Replicator {
                 self.pass_on_pairs(effects);
             }
             Input::Closed(to) => self.pairs.closed(to),
-            Input::Echo(echo) => {
+            Input::Ack(ack) => {
                 self.pairs
-                    .lags(now, &echo, |lag| effects.push(Effect::Lag(lag)));
-                self.pairs.echo(now, echo, &mut self.pair_effects);
+                    .lags(now, &ack, |lag| effects.push(Effect::Lag(lag)));
+                self.pairs.ack(now, ack, &mut self.pair_effects);
                 self.pass_on_pairs(effects);
             }
             Input::Accepted(from) => {
@@ -266,9 +266,9 @@ impl Replicator {
             }
             Input::Proposed => self.is_proposing = false,
             Input::Synced { number, is_written } => {
-                for mut echo in self.confirmations.synced(number, is_written) {
-                    self.postponed.add_time(&mut echo);
-                    effects.push(Effect::Echo(echo));
+                for mut ack in self.confirmations.synced(number, is_written) {
+                    self.postponed.add_time(&mut ack);
+                    effects.push(Effect::Ack(ack));
                 }
             }
             Input::Tick { is_quiet, disk } => self.tick(now, is_quiet, disk, effects),
@@ -358,12 +358,12 @@ impl Replicator {
         let has_trouble = self.pairs.is_any_late(now) || !self.has_lease(now);
         effects.extend(has_trouble.then_some(Effect::Trouble));
         if let Some(disk) = disk {
-            let echoes = self.confirmations.tick(now, disk.last_sync);
-            effects.extend(echoes.into_iter().map(Effect::Echo));
+            let acks = self.confirmations.tick(now, disk.last_sync);
+            effects.extend(acks.into_iter().map(Effect::Ack));
             self.replicas
                 .set_disk_full(disk.is_full || self.confirmations.is_stalled());
         }
-        effects.extend(self.postponed.tick(now).map(Effect::Echo));
+        effects.extend(self.postponed.tick(now).map(Effect::Ack));
         if is_quiet && !has_trouble {
             self.pairs.tick_idle(now, &mut self.pair_effects);
         } else {
@@ -399,9 +399,9 @@ impl Replicator {
     }
 
     /// Publishes the leases: at once if the published ones have expired, otherwise from time to time. A
-    /// quiet node publishes them after the last echo of each tick, because its next tick is far away.
+    /// quiet node publishes them after the last ack of each tick, because its next tick is far away.
     fn extend_leases(&mut self, now: Timestamp, is_quiet: bool, effects: &mut Vec<Effect>) {
-        let is_complete = is_quiet && self.pairs.are_all_echoed();
+        let is_complete = is_quiet && self.pairs.are_all_acked();
         let is_soon = now.since(self.published_at) < PUBLISH_PACE && !is_complete;
         let hold = |leases: &Leases, at| leases.hold(at, leases.pairs.keys());
         if is_soon && hold(&self.published, now) {
@@ -433,7 +433,7 @@ impl Replicator {
         }));
     }
 
-    /// The records go to the log first, so that the confirmations of an echo can wait for them.
+    /// The records go to the log first, so that the confirmations of an ack can wait for them.
     fn pass_on_replicas(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
         if self.replicas.has_had_revocations() && self.log != LogUse::None {
             self.replicas.use_disk(now);
@@ -443,10 +443,10 @@ impl Replicator {
         let numbers = awaited.map(|entry| self.confirmations.write(entry.shard));
         let mut last = numbers.max();
         for effect in &mut self.replica_effects {
-            if let replicas::Effect::Echo(echo) = effect
+            if let replicas::Effect::Ack(ack) = effect
                 && self.log != LogUse::None
             {
-                last = last.max(self.confirmations.hold_reports(now, echo));
+                last = last.max(self.confirmations.hold_reports(now, ack));
             }
         }
         if !entries.is_empty() || last.is_some() {
@@ -454,12 +454,10 @@ impl Replicator {
         }
         for effect in self.replica_effects.drain(..) {
             effects.extend(match effect {
-                replicas::Effect::Echo(mut echo) => {
-                    let is_held = self.confirmations.hold(now, &mut echo);
+                replicas::Effect::Ack(mut ack) => {
+                    let is_held = self.confirmations.hold(now, &mut ack);
                     let held_bytes = is_held.then_some(self.batch_bytes);
-                    self.postponed
-                        .answer(now, echo, held_bytes)
-                        .map(Effect::Echo)
+                    self.postponed.answer(now, ack, held_bytes).map(Effect::Ack)
                 }
                 replicas::Effect::Begin(succession) => Some(Effect::Begin(succession)),
             });

@@ -112,7 +112,7 @@ mod tests {
         let leases = |asked: u64| {
             let asked = Timestamp(BOOT + asked);
             let mut pair = PairLease::new(asked);
-            pair.echo(asked, asked);
+            pair.ack(asked, asked);
             Arc::new(Leases {
                 node: asked + NODE_LEASE,
                 pairs: BTreeMap::from([(standby.clone(), pair)]),

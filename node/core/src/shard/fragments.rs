@@ -1,4 +1,4 @@
-//! A large channel goes to a new standby in fragments. As one record, it would delay echoes until
+//! A large channel goes to a new standby in fragments. As one record, it would delay acks until
 //! the owner drops that standby, or exceed the limit of a frame.
 //!
 //! The fragments directly precede the record of their channel, which has the rest. The standby joins

@@ -101,7 +101,7 @@ kinds! {
         "The server runs again after an unplanned stop",
         "Find the cause in its log, or that of its supervisor.",
     );
-    /// Echoes arrive, but too late. The subject is the standby.
+    /// Acks arrive, but too late. The subject is the standby.
     STANDBY_SLOW = Kind::new(
         "standby_slow",
         Impact::Risk,

@@ -1,7 +1,7 @@
 //! The pair lease: each batch or beat of an owner contains the time at which it was sent,
-//! and the standby returns this time with its confirmation (the *echo*).
+//! and the standby returns this time with its confirmation (the *ack*).
 //!
-//! An owner goes on without a standby that is **silent**, or **slow**: its echoes arrive, but too
+//! An owner goes on without a standby that is **silent**, or **slow**: its acks arrive, but too
 //! late to keep the lease. So at any delay the lease holds most of the time, or the standby is lost.
 
 use std::time::Duration;
@@ -10,15 +10,15 @@ use proto::time::Timestamp;
 
 use super::by_another_clock;
 
-/// How long an owner may serve after it sent what was echoed last.
+/// How long an owner may serve after it sent what was acked last.
 pub const PAIR_LEASE: Duration = Duration::from_millis(300);
-/// How long a standby waits after its last echo to any earlier owner.
+/// How long a standby waits after its last ack to any earlier owner.
 pub const PAIR_LEASE_AT_STANDBY: Duration = by_another_clock(PAIR_LEASE, Duration::from_millis(5));
 /// How often an owner sends something to each node with a standby of it.
 pub const PAIR_BEAT: Duration = Duration::from_millis(50);
 /// The period of beats while the owner's node has no traffic.
 pub const PAIR_BEAT_IDLE: Duration = Duration::from_millis(100);
-/// Time without an echo after which the owner proposes to drop the standby.
+/// Time without an ack after which the owner proposes to drop the standby.
 pub const PAIR_LOST: Duration = Duration::from_millis(400);
 /// The longest round trip with which the lease holds all the time.
 pub const ROUND_TRIP_MAX: Duration = PAIR_LEASE.saturating_sub(PAIR_BEAT);
@@ -34,9 +34,9 @@ const MAKES_UP: u32 = 4;
 pub struct PairLease {
     /// The beginning of the standby's present silence.
     since: Timestamp,
-    echoed: Option<Timestamp>,
+    acked: Option<Timestamp>,
     is_idle: bool,
-    /// The recent time without a lease, while echoes have arrived.
+    /// The recent time without a lease, while acks have arrived.
     lapsed: Duration,
     is_slow: bool,
     keeps_slow: bool,
@@ -47,11 +47,11 @@ pub struct PairLease {
 }
 
 impl PairLease {
-    /// The standby counts from now on. Nothing is served until its first echo.
+    /// The standby counts from now on. Nothing is served until its first ack.
     pub fn new(now: Timestamp) -> Self {
         Self {
             since: now,
-            echoed: None,
+            acked: None,
             is_idle: false,
             lapsed: Duration::ZERO,
             is_slow: false,
@@ -78,10 +78,10 @@ impl PairLease {
         self.since = self.since.max(now);
     }
 
-    /// Records an echo of something that was sent at this time. Echoes may arrive in any
+    /// Records an ack of something that was sent at this time. Acks may arrive in any
     /// order. Times in the future are ignored.
-    pub fn echo(&mut self, now: Timestamp, sent_at: Timestamp) {
-        if sent_at > now || Some(sent_at) < self.echoed {
+    pub fn ack(&mut self, now: Timestamp, sent_at: Timestamp) {
+        if sent_at > now || Some(sent_at) < self.acked {
             return;
         }
         if let Some(until) = self.until() {
@@ -94,24 +94,24 @@ impl PairLease {
                 .min(LAPSED_MAX);
             self.is_slow = self.lapsed == LAPSED_MAX || self.is_slow && !self.lapsed.is_zero();
         }
-        (self.echoed, self.since) = (Some(sent_at), self.since.max(now));
+        (self.acked, self.since) = (Some(sent_at), self.since.max(now));
     }
 
-    /// Voids echoes of everything sent until then. The standby's silence counts from then.
+    /// Voids acks of everything sent until then. The standby's silence counts from then.
     pub fn forget(&mut self, until: Timestamp) {
-        if self.echoed.take_if(|echoed| *echoed <= until).is_some() {
+        if self.acked.take_if(|acked| *acked <= until).is_some() {
             self.since = self.since.max(until);
         }
     }
 
-    /// When the owner sent what was echoed last.
-    pub fn echoed(&self) -> Option<Timestamp> {
-        self.echoed
+    /// When the owner sent what was acked last.
+    pub fn acked(&self) -> Option<Timestamp> {
+        self.acked
     }
 
     /// Until when this standby allows the owner to serve.
     pub fn until(&self) -> Option<Timestamp> {
-        self.echoed.map(|echoed| echoed + PAIR_LEASE)
+        self.acked.map(|acked| acked + PAIR_LEASE)
     }
 
     /// Whether this standby allows the owner to serve.
@@ -125,7 +125,7 @@ impl PairLease {
         self.is_silent(now) || self.is_slow && !self.keeps_slow
     }
 
-    /// Whether echoes arrive, but too late.
+    /// Whether acks arrive, but too late.
     pub fn is_slow(&self, now: Timestamp) -> bool {
         self.is_slow && !self.is_silent(now)
     }
@@ -133,7 +133,7 @@ impl PairLease {
     /// Whether the lease is kept, for the leader. `None`: a new standby has not answered yet.
     pub fn is_kept(&self, now: Timestamp) -> Option<bool> {
         let is_kept = self.holds(now) && self.lapsed < LAPSED_REPORTED && !self.is_slow;
-        (self.echoed.is_some() || self.is_silent(now)).then_some(is_kept)
+        (self.acked.is_some() || self.is_silent(now)).then_some(is_kept)
     }
 
     /// For how long the oldest record has waited that is not sent yet.
@@ -151,8 +151,8 @@ impl PairLease {
     }
 }
 
-/// When a promoted standby may begin to serve. `echoed` is the time of its last echo to any
+/// When a promoted standby may begin to serve. `acked` is the time of its last ack to any
 /// earlier owner of the shard, by its own clock.
-pub fn may_serve_from(echoed: Timestamp) -> Timestamp {
-    echoed + PAIR_LEASE_AT_STANDBY
+pub fn may_serve_from(acked: Timestamp) -> Timestamp {
+    acked + PAIR_LEASE_AT_STANDBY
 }

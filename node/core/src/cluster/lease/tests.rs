@@ -128,23 +128,23 @@ fn withheld_node_gets_no_lease_until_a_later_round() {
 }
 
 #[test]
-fn pair_lease_counts_from_the_echoed_time() {
+fn pair_lease_counts_from_the_acked_time() {
     let mut lease = PairLease::new(at(1_000));
     assert!(!lease.holds(at(1_000)));
     assert!(!lease.is_lost(at(1_399)) && lease.is_lost(at(1_400)));
-    lease.echo(at(1_060), at(1_050));
-    lease.echo(at(1_061), at(1_000));
-    lease.echo(at(1_062), at(9_000));
+    lease.ack(at(1_060), at(1_050));
+    lease.ack(at(1_061), at(1_000));
+    lease.ack(at(1_062), at(9_000));
     assert!(lease.holds(at(1_349)) && !lease.holds(at(1_350)));
     assert!(!lease.is_lost(at(1_459)) && lease.is_lost(at(1_460)));
     assert_eq!(may_serve_from(at(10)), at(318));
 }
 
-/// Echoes arrive for ten seconds. Returns the milliseconds without a lease in the last five.
-fn echo_with(lease: &mut PairLease, from: u64, round_trip: u64) -> usize {
+/// Acks arrive for ten seconds. Returns the milliseconds without a lease in the last five.
+fn ack_with(lease: &mut PairLease, from: u64, round_trip: u64) -> usize {
     let lapses = |now: &u64| {
         if now.is_multiple_of(50) {
-            lease.echo(at(*now), at(now - round_trip));
+            lease.ack(at(*now), at(now - round_trip));
         }
         *now > from + 5_000 && !lease.holds(at(*now))
     };
@@ -155,7 +155,7 @@ fn echo_with(lease: &mut PairLease, from: u64, round_trip: u64) -> usize {
 fn at_any_round_trip_the_lease_mostly_holds_or_the_standby_is_lost() {
     for round_trip in (0..2_000).step_by(5) {
         let mut lease = PairLease::new(at(2_000));
-        let lapsed = echo_with(&mut lease, 2_000, round_trip);
+        let lapsed = ack_with(&mut lease, 2_000, round_trip);
         let is_lost = lease.is_lost(at(12_000));
         assert!(is_lost || lapsed <= 1_500, "{round_trip} ms: {lapsed}");
         assert!(
@@ -167,7 +167,7 @@ fn at_any_round_trip_the_lease_mostly_holds_or_the_standby_is_lost() {
         lease.keep_slow(true);
         assert!(!lease.is_lost(at(12_000)) && lease.is_lost(at(12_400)));
         lease.keep_slow(false);
-        echo_with(&mut lease, 12_000, 1);
+        ack_with(&mut lease, 12_000, 1);
         assert!(!lease.is_lost(at(22_000)) && lease.is_kept(at(22_000)) == Some(true));
     }
 }
@@ -175,8 +175,8 @@ fn at_any_round_trip_the_lease_mostly_holds_or_the_standby_is_lost() {
 #[test]
 fn one_pause_does_not_make_a_standby_slow() {
     let mut lease = PairLease::new(at(0));
-    lease.echo(at(1), at(1));
-    (1..100).for_each(|beat| lease.echo(at(5_000), at(50 * beat)));
+    lease.ack(at(1), at(1));
+    (1..100).for_each(|beat| lease.ack(at(5_000), at(50 * beat)));
     assert!(!lease.is_lost(at(5_000)) && lease.is_kept(at(5_000)) == Some(true));
 }
 

@@ -264,11 +264,11 @@ impl TestCluster {
     fn obey_replicas(&mut self, name: &'static str, effects: Vec<replicas::Effect>) {
         for effect in effects {
             match effect {
-                replicas::Effect::Echo(echo) => {
-                    let owner = name_of(&echo.to);
+                replicas::Effect::Ack(ack) => {
+                    let owner = name_of(&ack.to);
                     let mut effects = Vec::new();
                     let node = self.nodes.get_mut(owner).unwrap();
-                    node.pairs.echo(self.now, echo, &mut effects);
+                    node.pairs.ack(self.now, ack, &mut effects);
                     self.obey_pairs(owner, effects);
                 }
                 replicas::Effect::Begin(succession) => {
@@ -512,11 +512,11 @@ fn a_remaining_standby_with_other_records_is_dropped() {
     let mut effects = Vec::new();
     let c = three.nodes.get_mut("c").unwrap();
     c.replicas.batch(three.now, batch, &mut effects);
-    let [replicas::Effect::Echo(echo)] = &effects[..] else {
+    let [replicas::Effect::Ack(ack)] = &effects[..] else {
         panic!("{effects:?}");
     };
-    assert_eq!(echo.lost, [(SHARD, Fence(12))]);
-    assert!(echo.confirmed.is_empty());
+    assert_eq!(ack.lost, [(SHARD, Fence(12))]);
+    assert!(ack.confirmed.is_empty());
 }
 
 #[test]

@@ -519,7 +519,7 @@ fn standby() -> NodeRef {
 /// The leases of this node and its standby, from a batch that was sent at this time.
 fn leases(sent_at: u64) -> Arc<Leases> {
     let mut pair = PairLease::new(Timestamp(sent_at));
-    pair.echo(Timestamp(sent_at), Timestamp(sent_at));
+    pair.ack(Timestamp(sent_at), Timestamp(sent_at));
     Arc::new(Leases {
         node: Timestamp(u64::MAX),
         pairs: [(standby(), pair)].into(),

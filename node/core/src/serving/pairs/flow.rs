@@ -1,10 +1,10 @@
 //! How many records may be on their way to a standby.
 //!
-//! Beats share the stream with records. Behind too many records their echoes come late, and the
+//! Beats share the stream with records. Behind too many records their acks come late, and the
 //! owner loses its lease and then its standby. So records beyond a **window** wait here, where beats
 //! overtake them. That delays acknowledgements, which slows the publishers.
 //!
-//! The window grows while records wait and echoes are prompt, and is halved when echoes queue up.
+//! The window grows while records wait and acks are prompt, and is halved when acks queue up.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -31,10 +31,10 @@ pub(crate) const FEW_BYTES: usize = 16 * 1_024;
 pub(super) struct Flow {
     /// With the time of their arrival, and their bytes.
     queue: VecDeque<(Timestamp, usize, Changes)>,
-    /// The batches without an echo, with their bytes.
+    /// The batches without an ack, with their bytes.
     sent: VecDeque<(Timestamp, usize)>,
     /// The sum over `sent`.
-    unechoed: usize,
+    unacked: usize,
     window: usize,
     halved_at: Timestamp,
     round_trip: Duration,
@@ -45,7 +45,7 @@ impl Default for Flow {
         Self {
             queue: VecDeque::new(),
             sent: VecDeque::new(),
-            unechoed: 0,
+            unacked: 0,
             window: WINDOW_MIN,
             halved_at: Timestamp(0),
             round_trip: Duration::ZERO,
@@ -60,13 +60,13 @@ impl Flow {
 
     /// Whether records wait, and the window has room.
     pub(super) fn is_due(&self) -> bool {
-        !self.queue.is_empty() && self.unechoed < self.window
+        !self.queue.is_empty() && self.unacked < self.window
     }
 
     /// The parts of the next batch. Its last one may exceed the window.
     pub(super) fn take(&mut self, now: Timestamp) -> Vec<Changes> {
         let (mut parts, mut taken) = (Vec::new(), 0);
-        // With several batches in a window, the path is busy while an echo returns.
+        // With several batches in a window, the path is busy while an ack returns.
         let room = BATCH_BYTES.min(self.window / 4);
         while self.is_due()
             && let Some((_, bytes, part)) = self
@@ -74,7 +74,7 @@ impl Flow {
                 .pop_front_if(|(_, bytes, _)| taken == 0 || taken + *bytes <= room)
         {
             taken += bytes;
-            self.unechoed += bytes;
+            self.unacked += bytes;
             parts.push(part);
         }
         if taken > 0 {
@@ -84,13 +84,13 @@ impl Flow {
     }
 
     /// The standby has received a batch with this time, and all earlier ones.
-    pub(super) fn echo(&mut self, now: Timestamp, sent_at: Timestamp) {
-        let (delay, before) = (now.since(sent_at), self.unechoed);
+    pub(super) fn ack(&mut self, now: Timestamp, sent_at: Timestamp) {
+        let (delay, before) = (now.since(sent_at), self.unacked);
         if before <= FEW_BYTES || delay < self.round_trip {
             self.round_trip = delay;
         }
         while let Some((at, bytes)) = self.sent.pop_front_if(|(at, _)| *at <= sent_at) {
-            self.unechoed -= bytes;
+            self.unacked -= bytes;
             if at == sent_at {
                 break;
             }
@@ -101,7 +101,7 @@ impl Flow {
         if queueing > allowed && sent_at > self.halved_at {
             (self.window, self.halved_at) = (WINDOW_MIN.max(self.window / 2), now);
         } else if queueing < allowed / 2 && !self.queue.is_empty() {
-            self.window = WINDOW_MAX.min(self.window + before - self.unechoed);
+            self.window = WINDOW_MAX.min(self.window + before - self.unacked);
         }
     }
 

@@ -1,4 +1,4 @@
-//! Measures the time from a batch to its confirmation. The time in an echo does not show that, because
+//! Measures the time from a batch to its confirmation. The time in an ack does not show that, because
 //! confirmations can wait for the disk of the standby.
 
 use std::time::Duration;

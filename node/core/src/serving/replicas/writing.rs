@@ -28,7 +28,7 @@ impl Replicas {
                 shard.close_epochs(self.agreed.format);
                 self.has_had_revocations |= shard.has_revocations();
                 let mut replica = Replica::new(self.me.clone(), label.fence, 0, shard);
-                // An earlier incarnation of this node may have sent an echo until just now.
+                // An earlier incarnation of this node may have sent an ack until just now.
                 replica.waits_until = Some(may_serve_from(now));
                 (replica.is_on_disk, replica.is_partial) = (is_on_disk, is_partial);
                 self.replicas.insert(label.shard, Box::new(replica));

@@ -175,8 +175,8 @@ impl Recruiter {
     fn measure_delays(&mut self, now: Timestamp, shards: &Shards) {
         for (node, window) in &mut self.windows {
             let delay = shards.leases.pairs.get(node).and_then(|pair| {
-                let echo_time = now.since(pair.echoed()?);
-                Some(echo_time.saturating_sub(pair.round_trip) + pair.queue_time(now))
+                let ack_time = now.since(pair.acked()?);
+                Some(ack_time.saturating_sub(pair.round_trip) + pair.queue_time(now))
             });
             window.delay = window.delay.max(delay.unwrap_or(DELAY_LOW));
         }

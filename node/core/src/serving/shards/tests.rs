@@ -667,7 +667,7 @@ fn a_shard_is_described_by_its_owner_with_its_standbys_and_leases() {
         },
     );
     let mut pair = PairLease::new(Timestamp(0));
-    pair.echo(Timestamp(1_000), Timestamp(900));
+    pair.ack(Timestamp(1_000), Timestamp(900));
     let leases = Leases {
         node: Timestamp(1_700),
         pairs: BTreeMap::from([(c.clone(), pair)]),

@@ -76,9 +76,9 @@ struct Two {
     pairs: Pairs,
     standby: Replicas,
     agreed: Agreed,
-    /// Batches and echoes in transit. They are lost when the connection breaks.
+    /// Batches and acks in transit. They are lost when the connection breaks.
     batches: Vec<pairs::Batch>,
-    echoes: Vec<pairs::Echo>,
+    acks: Vec<pairs::Ack>,
     /// The released effects.
     performed: Vec<ToEgress>,
     sequence: u64,
@@ -127,7 +127,7 @@ impl Two {
             standby: Replicas::new(node("b"), namespaces, Arc::new(agreed.clone())),
             agreed,
             batches: Vec::new(),
-            echoes: Vec::new(),
+            acks: Vec::new(),
             performed: Vec::new(),
             sequence: 0,
         };
@@ -204,7 +204,7 @@ impl Two {
 
     fn close(&mut self) {
         self.batches.clear();
-        self.echoes.clear();
+        self.acks.clear();
         self.pairs.closed(&node("b"));
     }
 
@@ -220,17 +220,17 @@ impl Two {
             let mut effects = Vec::new();
             self.standby.batch(self.now, batch, &mut effects);
             for effect in effects {
-                if let replicas::Effect::Echo(echo) = effect {
-                    self.echoes.push(echo);
+                if let replicas::Effect::Ack(ack) = effect {
+                    self.acks.push(ack);
                 }
             }
         }
     }
 
     fn carry_back(&mut self) {
-        for echo in std::mem::take(&mut self.echoes) {
+        for ack in std::mem::take(&mut self.acks) {
             let mut effects = Vec::new();
-            self.pairs.echo(self.now, echo, &mut effects);
+            self.pairs.ack(self.now, ack, &mut effects);
             self.obey(effects);
         }
         self.gate(Vec::new());
@@ -245,7 +245,7 @@ impl Two {
         self.gate(Vec::new());
     }
 
-    /// Exchanges batches and echoes until there are none left.
+    /// Exchanges batches and acks until there are none left.
     fn settle(&mut self) {
         for _ in 0..20 {
             self.pass(50);
@@ -410,7 +410,7 @@ fn an_owner_without_a_lease_pauses_and_loses_nothing() {
     two.settle();
     two.publish(1, None);
     two.carry();
-    // The echo is late, so the confirmed decisions wait for a new lease.
+    // The ack is late, so the confirmed decisions wait for a new lease.
     two.now = two.now + Duration::from_millis(320);
     two.carry_back();
     assert_eq!(two.performed, []);
@@ -659,27 +659,27 @@ fn after_a_restart_a_checkpoint_does_not_end_a_lower_gateway_incarnation() {
 }
 
 #[test]
-fn a_standby_that_becomes_the_owner_refuses_before_any_echo_and_waits() {
+fn a_standby_that_becomes_the_owner_refuses_before_any_ack_and_waits() {
     let mut two = Two::new();
     two.recruit();
     two.settle();
     let mut agreed = agreed(&node("b"), 9);
     agreed.shards[0].promoted = true;
     agreed.shards[0].earlier = vec![node("a")];
-    let echoed = two.now;
+    let acked = two.now;
     two.pass(50);
     let mut effects = Vec::new();
     two.standby.follow(two.now, Arc::new(agreed), &mut effects);
-    let from = may_serve_from(echoed);
+    let from = may_serve_from(acked);
     two.standby.begin(Timestamp(from.0 - 1), &mut effects);
     assert!(effects.is_empty());
     two.standby.begin(from, &mut effects);
     let [replicas::Effect::Begin(succession)] = &effects[..] else {
         panic!("{effects:?}");
     };
-    assert_eq!(succession.after, from.since(echoed), "since the last batch");
+    assert_eq!(succession.after, from.since(acked), "since the last batch");
     two.carry();
-    assert_eq!(two.echoes[0].refused, [(SHARD, Fence(9))]);
+    assert_eq!(two.acks[0].refused, [(SHARD, Fence(9))]);
 }
 
 #[derive(Debug, Clone)]
@@ -892,16 +892,16 @@ fn impossible_numbers_from_other_nodes_are_harmless() {
     };
     let mut effects = Vec::new();
     two.standby.batch(two.now, batch, &mut effects);
-    let [replicas::Effect::Echo(echo)] = &effects[..] else {
+    let [replicas::Effect::Ack(ack)] = &effects[..] else {
         panic!("{effects:?}");
     };
-    let before = echo.confirmed.iter().map(|confirmed| confirmed.number);
+    let before = ack.confirmed.iter().map(|confirmed| confirmed.number);
     assert_eq!(before.collect::<Vec<_>>(), [2, 2], "begin and whole");
-    assert_eq!(echo.lost, [(SHARD, Fence(1))]);
-    // An echo with a future time is ignored.
+    assert_eq!(ack.lost, [(SHARD, Fence(1))]);
+    // An ack with a future time is ignored.
     let mut effects = Vec::new();
     two.pass(400);
-    two.pairs.echo(two.now, echo.clone(), &mut effects);
+    two.pairs.ack(two.now, ack.clone(), &mut effects);
     let lease = two.pairs.leases()[&node("b")];
     assert!(!lease.holds(two.now));
 }

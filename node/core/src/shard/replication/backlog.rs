@@ -1,4 +1,4 @@
-//! Records that a new standby has not been sent, because they would delay its echoes.
+//! Records that a new standby has not been sent, because they would delay its acks.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -13,7 +13,7 @@ impl Replication {
         let describe = |peer: &Peer| {
             let lease = leases.pairs.get(&peer.node);
             let left = lease.and_then(|lease| lease.until());
-            let echoed = lease.and_then(|lease| lease.echoed());
+            let acked = lease.and_then(|lease| lease.acked());
             let lag_records = peer.sent - peer.confirmed;
             ReplicaInfo {
                 node: peer.node.clone(),
@@ -27,9 +27,9 @@ impl Replication {
                     Stage::Leaving { .. } => ReplicaState::Leaving,
                 },
                 lag_records,
-                lag_ms: match echoed {
+                lag_ms: match acked {
                     _ if lag_records == 0 => Some(0),
-                    Some(echoed) => Some(now.since(echoed).as_millis() as u64),
+                    Some(acked) => Some(now.since(acked).as_millis() as u64),
                     None => None,
                 },
                 lease_ms: left.map_or(0, |until| until.since(now).as_millis() as u64),

@@ -43,10 +43,10 @@ impl Bench {
         }
     }
 
-    /// A round in which the echoes of node `b` are this late. Returns the shards that recruit.
+    /// A round in which the acks of node `b` are this late. Returns the shards that recruit.
     fn round(&mut self, delay_ms: u64) -> Vec<u16> {
         let mut pair = PairLease::new(Timestamp(0));
-        pair.echo(Timestamp(NOW.0 - delay_ms), Timestamp(NOW.0 - delay_ms));
+        pair.ack(Timestamp(NOW.0 - delay_ms), Timestamp(NOW.0 - delay_ms));
         let mut leases = Leases::unlimited();
         leases.pairs.insert(node("b", 1), pair);
         told(&mut self.shards, Input::Leases(Arc::new(leases)));
@@ -87,7 +87,7 @@ fn a_shard_waits_until_its_own_standby_has_room() {
 }
 
 #[test]
-fn the_window_follows_the_delay_of_echoes() {
+fn the_window_follows_the_delay_of_acks() {
     let mut bench = Bench::wanting(["b"; 4]);
     assert_eq!(bench.round(10), [0]);
     assert_eq!(bench.round(10), [1]);

@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 use super::{OwnerStream, StandbyStream};
 use crate::agreement::MapWatch;
 use crate::core::cluster::lease::Grant;
-use crate::core::serving::pairs::{Batch, Echo};
+use crate::core::serving::pairs::{Ack, Batch};
 use crate::peers::streams::{Reader, Stream};
 
 /// How soon to try again when a stream could not be opened.
@@ -27,12 +27,8 @@ pub(super) enum Event {
         number: u64,
         send: SendStream,
     },
-    /// A standby has sent an echo.
-    Echo {
-        to: NodeRef,
-        number: u64,
-        echo: Echo,
-    },
+    /// A standby has sent an ack.
+    Ack { to: NodeRef, number: u64, ack: Ack },
     /// A stream to a standby could not be opened, or has broken.
     Broke { to: NodeRef, number: u64 },
     /// An owner has sent a batch.
@@ -49,7 +45,7 @@ pub(super) enum Event {
     Proposed,
 }
 
-/// Opens a stream to a standby, and reads echoes until it breaks.
+/// Opens a stream to a standby, and reads acks until it breaks.
 pub(super) async fn open(
     agreement: MapWatch,
     to: NodeRef,
@@ -68,12 +64,12 @@ pub(super) async fn open(
                 return;
             }
             let why = loop {
-                let echo = match reader.next().await.and_then(Echo::decode) {
-                    Ok(echo) => echo,
+                let ack = match reader.next().await.and_then(Ack::decode) {
+                    Ok(ack) => ack,
                     Err(why) => break why,
                 };
                 let to = to.clone();
-                if events.send(Event::Echo { to, number, echo }).await.is_err() {
+                if events.send(Event::Ack { to, number, ack }).await.is_err() {
                     break "the node stops".into();
                 }
             };

@@ -35,7 +35,7 @@ pub(super) struct Passage {
     owner: usize,
     standby: usize,
     generation: u32,
-    /// Whether it is an echo.
+    /// Whether it is an ack.
     back: bool,
     bytes: Bytes,
 }
@@ -87,14 +87,14 @@ impl World {
     /// Sends the messages of a node on its connections, and takes its proposals.
     pub(super) fn perform_ways(&mut self, at: usize) {
         let batches = std::mem::take(&mut self.node_out.batches);
-        let echoes = std::mem::take(&mut self.node_out.echoes);
+        let acks = std::mem::take(&mut self.node_out.acks);
         let proposals = std::mem::take(&mut self.node_out.proposals);
         for (to, bytes) in batches {
             if let Some(to) = self.place_of(&to) {
                 self.send_on_way((at, to), false, bytes);
             }
         }
-        for (to, bytes) in echoes {
+        for (to, bytes) in acks {
             if let Some(to) = self.place_of(&to) {
                 self.send_on_way((to, at), true, bytes);
             }
@@ -204,7 +204,7 @@ impl World {
         let out = &mut self.node_out;
         if let Program::Node(node) = &mut slot.program {
             if passage.back {
-                node.receive_echo(now, &passage.bytes, &mut self.trace, out);
+                node.receive_ack(now, &passage.bytes, &mut self.trace, out);
             } else {
                 node.receive_batch(now, &passage.bytes, &mut self.trace, out);
             }
