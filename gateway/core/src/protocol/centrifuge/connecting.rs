@@ -18,7 +18,7 @@ use super::library::Library;
 use super::messages::{
     ConnectRequest, ConnectResult, Push, Reply, SubscribeRequest, SubscriptionEntry,
 };
-use super::questions::{Answer, Ask, Found, Then};
+use super::questions::{Answer, Ask, Continuation, Found};
 use super::requests::ProxyRequest;
 use super::session::{Centrifuge, Stage, Wait};
 use super::subscribing::reserve;
@@ -120,7 +120,7 @@ impl Centrifuge {
             }
             None => return Err(disconnect::BAD_REQUEST.into()),
         };
-        self.ask(question, Then::Connect, Some(id), context);
+        self.ask(question, Continuation::Connect, Some(id), context);
         Ok(())
     }
 

@@ -9,7 +9,7 @@ use proto::time::{Timestamp, UnixTime};
 
 use super::codes::{disconnect, error, unsubscribe};
 use super::messages::{Error, Lifetime, RefreshResult, Reply, SubRefreshRequest};
-use super::questions::{Answer, Ask, Failure, Found, Then};
+use super::questions::{Answer, Ask, Continuation, Failure, Found};
 use super::refusal::{Cause, Rejection};
 use super::requests::ProxyRequest;
 use super::session::{Centrifuge, Wait};
@@ -140,7 +140,7 @@ impl Centrifuge {
         self.wait = Wait::Answer;
         self.ask(
             Ask::Token(Purpose::Connection, token),
-            Then::Refresh,
+            Continuation::Refresh,
             Some(id),
             context,
         );
@@ -159,7 +159,7 @@ impl Centrifuge {
             let proxy = proxy.ok_or(disconnect::CONNECTION_EXPIRED)?;
             self.expiry = Some(Expiry::Asked(secs));
             let question = self.ask_proxy(proxy, ProxyRequest::default(), context);
-            self.ask(question, Then::Refresh, None, context);
+            self.ask(question, Continuation::Refresh, None, context);
         }
         Ok(())
     }
@@ -281,7 +281,8 @@ impl Centrifuge {
         if request.token.is_empty() {
             return Err(error::BAD_REQUEST.into());
         }
-        let then = Then::RefreshSubscription(subscription.channel.clone(), subscription.number);
+        let then =
+            Continuation::RefreshSubscription(subscription.channel.clone(), subscription.number);
         self.wait = Wait::Answer;
         self.ask(
             Ask::Token(Purpose::Subscription, request.token),
@@ -328,7 +329,7 @@ impl Centrifuge {
                     );
                     self.ask(
                         question,
-                        Then::RefreshSubscription(channel, number),
+                        Continuation::RefreshSubscription(channel, number),
                         None,
                         context,
                     );

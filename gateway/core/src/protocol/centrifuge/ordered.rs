@@ -22,7 +22,7 @@ use super::broadcasts::CHOSEN;
 use super::codes::{disconnect, error, unsubscribe};
 use super::expiry::Expiry;
 use super::messages::SubscribeRequest;
-use super::questions::{Answer, Ask, Found, MISSED_BYTES_MAX, Then};
+use super::questions::{Answer, Ask, Continuation, Found, MISSED_BYTES_MAX};
 use super::session::Centrifuge;
 use super::subscription::{Origin, Stage, Subscription};
 use super::{Refusal, Terms};
@@ -146,7 +146,7 @@ impl Centrifuge {
                 let needs_position = matches!(change, Change::EndOfAll);
                 ordered.waiting.push_back(change);
                 if needs_position {
-                    let then = Then::End(channel.clone(), subscription.number);
+                    let then = Continuation::End(channel.clone(), subscription.number);
                     let authorization = self.authorize(channel.as_str(), Proof::Order, context)?;
                     self.ask(Ask::Position(authorization), then, None, context);
                 }
@@ -239,7 +239,7 @@ impl Centrifuge {
         (from, until): (Position, Position),
         context: &mut Context<'_>,
     ) {
-        let then = Then::CatchUp(authorization.channel().clone(), number);
+        let then = Continuation::CatchUp(authorization.channel().clone(), number);
         let ask = Ask::Missed(authorization, ReadFrom::Delivered(from), until.offset);
         self.ask(ask, then, None, context);
     }

@@ -41,7 +41,7 @@ pub struct Question {
     /// Whether a counted member asks about its channel. Any number of them may do so, so their reads wait
     /// for each other.
     pub is_of_crowd: bool,
-    pub(super) then: Then,
+    pub(super) then: Continuation,
     /// How the client gets a reply.
     pub(super) reply_to: (Form, Option<RequestId>),
 }
@@ -69,7 +69,10 @@ pub enum Ask {
 impl Question {
     /// Whether a proxy is asked to extend a connection or a subscription.
     pub fn is_refresh(&self) -> bool {
-        matches!(self.then, Then::Refresh | Then::RefreshSubscription(..))
+        matches!(
+            self.then,
+            Continuation::Refresh | Continuation::RefreshSubscription(..)
+        )
     }
 
     pub fn is_protobuf(&self) -> bool {
@@ -122,7 +125,7 @@ impl fmt::Debug for Ask {
 
 /// The step that waits for an answer. A number identifies the subscription.
 #[derive(Debug, Clone)]
-pub(super) enum Then {
+pub(super) enum Continuation {
     Connect,
     Refresh,
     Authorize(ChannelName, u32),
@@ -261,7 +264,7 @@ impl Disconnect {
     }
 }
 
-impl Then {
+impl Continuation {
     /// What the client has asked for, and in which channel.
     pub(super) fn topic(&self) -> (Operation, Option<&str>) {
         match self {

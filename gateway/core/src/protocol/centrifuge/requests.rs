@@ -15,7 +15,7 @@ use serde::Serialize;
 use super::codes::{disconnect, error};
 use super::command::ShellRequest;
 use super::messages::{PublishRequest, Reply, RpcRequest, RpcResult, raw};
-use super::questions::{Answer, Ask, Failure, Found, Then};
+use super::questions::{Answer, Ask, Continuation, Failure, Found};
 use super::refusal::{self, Cause};
 use super::session::{Centrifuge, Wait};
 use crate::work::NO_PROXY_CALL;
@@ -150,7 +150,7 @@ impl Centrifuge {
                 check_proxy_room(context)?;
                 self.ask(
                     self.rpc(request, settings, context)?,
-                    Then::Rpc,
+                    Continuation::Rpc,
                     Some(id),
                     context,
                 );
@@ -186,7 +186,7 @@ impl Centrifuge {
         };
         self.ask(
             question,
-            Then::Reply(Operation::Request, channel),
+            Continuation::Reply(Operation::Request, channel),
             Some(id),
             context,
         );
@@ -196,11 +196,11 @@ impl Centrifuge {
     pub(super) fn request_answered(
         &mut self,
         id: RequestId,
-        then: &Then,
+        then: &Continuation,
         answer: &Answer,
         context: &mut Context<'_>,
     ) -> Result<(), Refusal> {
-        if let Then::Publish(..) = then {
+        if let Continuation::Publish(..) = then {
             self.wait = Wait::Nothing;
         }
         let found = answer
@@ -209,7 +209,7 @@ impl Centrifuge {
             .map_err(|failure| failure.refusal(error::INTERNAL))?;
         match (found, then) {
             (Found::Reply(reply), _) => context.send_answer(reply.clone()),
-            (_, Then::Publish(channel, data)) => {
+            (_, Continuation::Publish(channel, data)) => {
                 let terms = found.terms().unwrap_or_default();
                 let data = Some(terms.data())
                     .filter(|other| !other.is_empty())
@@ -311,7 +311,7 @@ impl Centrifuge {
                 };
                 self.ask(
                     self.ask_proxy(&proxy, request, context),
-                    Then::Publish(channel, data),
+                    Continuation::Publish(channel, data),
                     Some(id),
                     context,
                 );
@@ -344,7 +344,7 @@ impl Centrifuge {
         let question = Ask::Publish(authorization, content, options.idempotency_key.clone());
         self.ask(
             question,
-            Then::Reply(Operation::Publish, channel),
+            Continuation::Reply(Operation::Publish, channel),
             Some(id),
             context,
         );

@@ -18,7 +18,7 @@ use super::connecting::Connecting;
 use super::expiry::Expiry;
 use super::library::Library;
 use super::messages::{Disconnect, Push, Reply};
-use super::questions::{Answer, Ask, Question, Then};
+use super::questions::{Answer, Ask, Continuation, Question};
 use super::refusal::Rejection;
 use super::subscription::{Origin, Subscription, Subscriptions};
 use super::{Form, Refusal};
@@ -482,7 +482,7 @@ impl Centrifuge {
     pub(super) fn ask(
         &self,
         ask: Ask,
-        then: Then,
+        then: Continuation,
         request: Option<RequestId>,
         context: &mut Context<'_>,
     ) {
@@ -491,14 +491,14 @@ impl Centrifuge {
         }
         let app = Arc::clone(context.connection.app());
         let mut work = ask.work(app.centrifuge.as_deref());
-        if let (Stage::Connecting(connecting), Then::Connect) = (&self.stage, &then) {
+        if let (Stage::Connecting(connecting), Continuation::Connect) = (&self.stage, &then) {
             work.bytes += connecting.bytes();
         }
-        if let Then::Authorize(channel, _) = &then {
+        if let Continuation::Authorize(channel, _) = &then {
             work.bytes += self.subscriptions.requested_bytes(channel);
         }
         let is_of_crowd =
-            matches!(&then, Then::Reply(_, channel) if self.is_counted(channel, context));
+            matches!(&then, Continuation::Reply(_, channel) if self.is_counted(channel, context));
         let question = Opaque::new(Question {
             app,
             ask,
@@ -576,20 +576,20 @@ impl Centrifuge {
         context: &mut Context<'_>,
     ) -> Result<(), Refusal> {
         match &question.then {
-            Then::Connect => self.authenticated(answer, settings, context),
-            Then::Refresh => self.refreshed(request, answer, settings, context),
-            Then::RefreshSubscription(channel, number) => {
+            Continuation::Connect => self.authenticated(answer, settings, context),
+            Continuation::Refresh => self.refreshed(request, answer, settings, context),
+            Continuation::RefreshSubscription(channel, number) => {
                 self.subscription_refreshed(request, channel, *number, answer, settings, context)
             }
-            Then::Authorize(channel, number) | Then::Locate(channel, number) => {
+            Continuation::Authorize(channel, number) | Continuation::Locate(channel, number) => {
                 self.continue_subscribing(channel, *number, answer, settings, context);
                 Ok(())
             }
-            Then::CatchUp(channel, number) => {
+            Continuation::CatchUp(channel, number) => {
                 self.caught_up(channel, *number, answer, context);
                 Ok(())
             }
-            Then::End(channel, number) => {
+            Continuation::End(channel, number) => {
                 self.end_located(channel, *number, answer, context);
                 Ok(())
             }

@@ -18,7 +18,7 @@ use super::broadcasts::{CHOSEN, JSON, PROTOBUF};
 use super::codes::{Code, disconnect, error, unsubscribe};
 use super::expiry::Expiry;
 use super::messages::{Push, SubscribeRequest, SubscribeResult, UnsubscribePush};
-use super::questions::{Answer, Ask, Failure, Found, Then};
+use super::questions::{Answer, Ask, Continuation, Failure, Found};
 use super::refusal::{self, Cause, Rejection};
 use super::requests::{ProxyRequest, check_proxy_room};
 use super::session::{self, Centrifuge};
@@ -74,7 +74,7 @@ impl Centrifuge {
             _ if !token.is_empty() => {
                 self.ask(
                     Ask::Token(Purpose::Subscription, token),
-                    Then::Authorize(channel, number),
+                    Continuation::Authorize(channel, number),
                     None,
                     context,
                 );
@@ -88,7 +88,7 @@ impl Centrifuge {
                 };
                 self.ask(
                     self.ask_proxy(&proxy, request, context),
-                    Then::Authorize(channel, number),
+                    Continuation::Authorize(channel, number),
                     None,
                     context,
                 );
@@ -343,7 +343,7 @@ impl Centrifuge {
         pending.deadline = Some(context.now + PATIENCE);
         if locates {
             pending.stage = Stage::Locating;
-            let then = Then::Locate(channel.clone(), subscription.number);
+            let then = Continuation::Locate(channel.clone(), subscription.number);
             self.ask(Ask::Position(authorization), then, None, context);
         } else {
             self.gather(channel, context);
@@ -364,7 +364,7 @@ impl Centrifuge {
                 (pending.recover, pending.authorization.clone())
         {
             pending.stage = Stage::Gathering;
-            let then = Then::Locate(channel.clone(), *number);
+            let then = Continuation::Locate(channel.clone(), *number);
             let ask = Ask::Missed(authorization, ReadFrom::After(cursor), Offset(u64::MAX));
             return self.ask(ask, then, None, context);
         }
