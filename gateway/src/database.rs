@@ -26,7 +26,7 @@ use sqlx::{ConnectOptions, MySqlConnection, PgConnection};
 use tokio::time::timeout;
 use url::Url;
 
-use crate::core::database::{Decision, Dialect, Need, Variables, decide};
+use crate::core::database::{Decision, Dialect, TlsMode, Variables, decide};
 use route::{Place, Route};
 use tunnel::{Protocol, Tunnel};
 
@@ -120,7 +120,7 @@ impl Server {
         let folder = options.get_socket().cloned();
         let place = match folder.or_else(|| host.starts_with('/').then(|| host.clone().into())) {
             Some(folder) => {
-                if std::mem::replace(&mut encryption.need, Need::Off) == Need::Required {
+                if std::mem::replace(&mut encryption.need, TlsMode::Off) == TlsMode::Required {
                     warnings.push(
                         "TLS is not used, because PostgreSQL has none on a Unix socket".into(),
                     );
@@ -186,7 +186,7 @@ impl Connector {
     /// When the process may not open a Unix socket.
     pub fn start(mut server: Server) -> io::Result<Self> {
         let route = &server.route;
-        let may_encrypt = route.encryption.need != Need::Off;
+        let may_encrypt = route.encryption.need != TlsMode::Off;
         let mut tunnel = None;
         server.options = match server.options {
             Options::Postgres(options) if may_encrypt => {

@@ -26,7 +26,7 @@ pub enum Dialect {
 
 /// Whether TLS is used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Need {
+pub enum TlsMode {
     Off,
     IfOffered,
     Required,
@@ -43,7 +43,7 @@ pub enum Check {
 /// How a connection is protected. Each file is a path, or the PEM text itself, so it may be secret.
 #[derive(Clone)]
 pub struct Encryption {
-    pub need: Need,
+    pub need: TlsMode,
     pub check: Check,
     pub authority: Option<String>,
     /// The client's certificate and its key.
@@ -78,7 +78,7 @@ pub type Variables<'a> = &'a dyn Fn(&str) -> Option<String>;
 /// The sum of the wishes.
 #[derive(Default)]
 struct Wanted {
-    need: Option<Need>,
+    need: Option<TlsMode>,
     stated: Option<Check>,
     is_full_by_default: bool,
     is_by_authority: bool,
@@ -208,9 +208,9 @@ impl Wanted {
     ) -> Result<Decision, String> {
         let is_node = dialect == Dialect::Node;
         let need = self.need.unwrap_or(match (has_files, is_node) {
-            (true, _) => Need::Required,
-            (false, true) => Need::Off,
-            (false, false) => Need::IfOffered,
+            (true, _) => TlsMode::Required,
+            (false, true) => TlsMode::Off,
+            (false, false) => TlsMode::IfOffered,
         });
         // Anybody gets a certificate from a public authority, so only its name proves something.
         let by_authority = match self.authority.as_deref() {
@@ -224,7 +224,7 @@ impl Wanted {
             by_authority
         };
         let check = match need {
-            Need::Required => self.stated.unwrap_or(default),
+            TlsMode::Required => self.stated.unwrap_or(default),
             _ => Check::Nothing,
         };
         if has_files && self.authority.is_some() && check == Check::Nothing {
@@ -232,7 +232,7 @@ impl Wanted {
             self.warnings.push(text.into());
         }
         let identity = match (self.certificate, self.key) {
-            _ if need == Need::Off => None,
+            _ if need == TlsMode::Off => None,
             (Some(certificate), Some(key)) => Some((certificate, key)),
             (None, None) => None,
             _ => return Err("a client certificate needs both sslcert and sslkey; the authority of the server is sslrootcert".into()),

@@ -8,7 +8,7 @@ use proto_bus::system::PrivateFile;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 
-use crate::core::database::{Check, Dialect, Encryption, Need};
+use crate::core::database::{Check, Dialect, Encryption, TlsMode};
 
 /// A connection to a server, with or without TLS.
 pub(super) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -62,10 +62,10 @@ impl Route {
     /// Whether TLS is started, given what the server offers. Fails if it is required and missing.
     pub(super) fn encrypts(&self, is_offered: bool) -> io::Result<bool> {
         match self.encryption.need {
-            Need::Required if !is_offered => Err(io::Error::other(
+            TlsMode::Required if !is_offered => Err(io::Error::other(
                 "the settings ask for TLS, but the server offers none; turn it on there, or use sslmode=disable",
             )),
-            need => Ok(is_offered && need != Need::Off),
+            need => Ok(is_offered && need != TlsMode::Off),
         }
     }
 

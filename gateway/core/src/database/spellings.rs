@@ -4,13 +4,13 @@
 use serde_json::{Map, Value};
 
 use super::Check::{Chain, Full, Nothing};
-use super::{Check, Dialect, Need};
+use super::{Check, Dialect, TlsMode};
 
 /// A part of what a parameter means.
 pub(super) enum ParameterEffect {
     /// It is `sslmode`, which replaces the variable.
     Mode,
-    Use(Need),
+    Use(TlsMode),
     Stated(Check),
     /// The drivers that have this spelling verify everything by default.
     FullByDefault,
@@ -26,8 +26,8 @@ pub(super) enum ParameterEffect {
 
 use ParameterEffect::{FullByDefault, Stated, Use, Warn};
 
-const OFF: ParameterEffect = Use(Need::Off);
-const ON: ParameterEffect = Use(Need::Required);
+const OFF: ParameterEffect = Use(TlsMode::Off);
+const ON: ParameterEffect = Use(TlsMode::Required);
 const IGNORED: ParameterEffect = Warn("has no effect in Dunlin, and is ignored");
 
 const UNKNOWN: &str = "Dunlin cannot follow this setting of TLS; remove it, and use sslmode (disable, prefer, require, no-verify, verify-ca or verify-full), with PEM files as sslrootcert, sslcert and sslkey";
@@ -122,7 +122,7 @@ fn mode(dialect: Dialect, word: &str) -> Result<Vec<ParameterEffect>, &'static s
         "verifyfull" | "verifyidentity" => vec![ON, Stated(Full)],
         _ if dialect == Dialect::Node => vec![ON, FullByDefault],
         "allow" => vec![OFF],
-        "prefer" | "preferred" => vec![Use(Need::IfOffered)],
+        "prefer" | "preferred" => vec![Use(TlsMode::IfOffered)],
         "require" | "required" => vec![ON, ParameterEffect::ByAuthority],
         "verifyca" => vec![ON, Stated(Chain)],
         _ => return Err(MODES),
