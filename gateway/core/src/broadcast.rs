@@ -35,7 +35,7 @@ pub struct Broadcast {
     /// publication.
     pub origin: Option<(ShardId, Fence)>,
     position: Position,
-    keeps: Keeps,
+    keeps: RetainedChange,
     /// Whether the subscribers are the connections of one user, and clients that watch the user.
     is_of_user: bool,
     ends_user: Option<CloseReason>,
@@ -55,7 +55,7 @@ pub struct View {
 
 /// How a step changes the retained publication of a cache channel.
 #[derive(Debug, Clone, Default)]
-pub enum Keeps {
+pub enum RetainedChange {
     /// It does not change it.
     #[default]
     AsBefore,
@@ -91,7 +91,7 @@ impl Broadcast {
             content,
             origin: None,
             position,
-            keeps: Keeps::AsBefore,
+            keeps: RetainedChange::AsBefore,
             is_of_user: false,
             ends_user: None,
             has_history: true,
@@ -117,7 +117,7 @@ impl Broadcast {
     /// The retained publication of a cache channel.
     pub fn kept(key: ChannelKey, kept: Retained) -> Arc<Self> {
         let broadcast = Self::publication(key, kept.epoch, kept.publication);
-        Arc::new(broadcast.keeping(Keeps::Itself(kept.since)))
+        Arc::new(broadcast.keeping(RetainedChange::Itself(kept.since)))
     }
 
     /// Copies the rules that deliveries need, so that they are not derived for each recipient.
@@ -152,7 +152,7 @@ impl Broadcast {
 
     /// Sets how it changes the retained publication.
     #[must_use]
-    pub fn keeping(self, keeps: Keeps) -> Self {
+    pub fn keeping(self, keeps: RetainedChange) -> Self {
         Self { keeps, ..self }
     }
 
@@ -207,13 +207,13 @@ impl Broadcast {
     }
 
     /// How it changes the retained publication.
-    pub fn keeps(&self) -> &Keeps {
+    pub fn keeps(&self) -> &RetainedChange {
         &self.keeps
     }
 
     /// Whether it may still be sent to new subscribers.
     pub fn is_kept(&self, now: Timestamp) -> bool {
-        matches!(self.keeps, Keeps::Itself(since) if now.since(since) < CACHE_AGE)
+        matches!(self.keeps, RetainedChange::Itself(since) if now.since(since) < CACHE_AGE)
     }
 
     /// Whether its channel keeps publications.

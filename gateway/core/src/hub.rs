@@ -23,7 +23,7 @@ use proto::position::{Epoch, Offset, Position};
 use proto::time::{Timestamp, UnixTime};
 use slab::Slab;
 
-use crate::broadcast::{Broadcast, Keeps, View};
+use crate::broadcast::{Broadcast, RetainedChange, View};
 use crate::step::FollowId;
 
 mod memory;
@@ -401,9 +401,9 @@ impl Hub {
     /// Updates the retained publication for new subscribers.
     pub fn keep(&mut self, channel: ChannelIndex, broadcast: &Arc<Broadcast>) {
         let kept = match broadcast.keeps() {
-            Keeps::AsBefore => return,
-            Keeps::Itself(_) => Some(Arc::clone(broadcast)),
-            Keeps::Other(kept) => kept.clone(),
+            RetainedChange::AsBefore => return,
+            RetainedChange::Itself(_) => Some(Arc::clone(broadcast)),
+            RetainedChange::Other(kept) => kept.clone(),
         };
         self.set_kept(channel, kept);
     }

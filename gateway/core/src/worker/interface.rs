@@ -16,7 +16,7 @@ use proto::shard::{Fence, ShardId};
 use proto::time::{Timestamp, UnixTime};
 
 use super::{GuardedSession, MoveOrder};
-use crate::broadcast::{Broadcast, Content, Keeps, PLACE_BYTES};
+use crate::broadcast::{Broadcast, Content, PLACE_BYTES, RetainedChange};
 use crate::connection;
 use crate::history::Rewound;
 use crate::limits::Limiter;
@@ -323,18 +323,18 @@ impl Input {
             } => {
                 let (shard, fence) = origin(&key);
                 let keeps = if rules.is_cache && publication.is_cached() {
-                    Keeps::Itself(now)
+                    RetainedChange::Itself(now)
                 } else if publication.is_clear() {
-                    Keeps::Other(None)
+                    RetainedChange::Other(None)
                 } else {
-                    Keeps::AsBefore
+                    RetainedChange::AsBefore
                 };
                 let broadcast = Broadcast::publication(key, epoch, publication);
                 broadcast.from(shard, fence).keeping(keeps)
             }
             Step::Gap { gap, kept, .. } => {
                 let kept = kept.map(|kept| Broadcast::kept(key.clone(), kept));
-                Broadcast::gap(key, gap).keeping(Keeps::Other(kept))
+                Broadcast::gap(key, gap).keeping(RetainedChange::Other(kept))
             }
             Step::Members {
                 position,
