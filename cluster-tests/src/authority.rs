@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use crate::certificate::Certificate;
 use crate::client::request;
 use crate::nats::free_address;
-use crate::{PATIENCE, eventually, repository, skipped};
+use crate::{WAIT_TIMEOUT, eventually, repository, skipped};
 
 /// A running Pebble. Dropping it ends its processes.
 #[derive(Debug)]
@@ -93,7 +93,7 @@ impl Authority {
         let mut stream = connect(&management, "localhost", ca, "http/1.1").await?;
         stream.write_all(b"GET /roots/0 HTTP/1.0\r\n\r\n").await?;
         let mut answer = String::new();
-        timeout(PATIENCE, stream.read_to_string(&mut answer)).await??;
+        timeout(WAIT_TIMEOUT, stream.read_to_string(&mut answer)).await??;
         let (_, root) = answer.split_once("\r\n\r\n").context("a body")?;
         own.folder.file("root.crt", root)?;
         Ok(Some(Self {
@@ -142,7 +142,7 @@ impl Authority {
             .write_all(format!("{head}\r\n\r\n{body}").as_bytes())
             .await?;
         let mut answer = String::new();
-        timeout(PATIENCE, stream.read_to_string(&mut answer)).await??;
+        timeout(WAIT_TIMEOUT, stream.read_to_string(&mut answer)).await??;
         ensure!(answer.starts_with("HTTP/1.0 200"), "{answer}");
         Ok(())
     }
@@ -162,5 +162,5 @@ async fn connect(
 ) -> Result<TlsStream<TcpStream>> {
     let tls = Tls::new(Verification::Full(Authorities::Only(ca)), None)?.offering(protocol);
     let stream = TcpStream::connect(address).await?;
-    Ok(tls.connect_within(PATIENCE, name, stream).await?)
+    Ok(tls.connect_within(WAIT_TIMEOUT, name, stream).await?)
 }

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use crate::PATIENCE;
+use crate::WAIT_TIMEOUT;
 use crate::nats::Folder;
 use crate::process::Dev;
 
@@ -116,7 +116,7 @@ async fn encrypt(
     stream.set_nodelay(true)?;
     let connector = TlsConnector::from(Arc::new(config));
     let name = ServerName::try_from("localhost")?;
-    Ok(timeout(PATIENCE, connector.connect(name, stream)).await??)
+    Ok(timeout(WAIT_TIMEOUT, connector.connect(name, stream)).await??)
 }
 
 fn write(folder: &Folder) -> Result<CertificateDer<'static>> {

@@ -17,7 +17,7 @@ use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use tokio_tungstenite::tungstenite::{Message, Utf8Bytes};
 
-use crate::PATIENCE;
+use crate::WAIT_TIMEOUT;
 use crate::process::Dev;
 use crate::referee::Requests;
 
@@ -71,7 +71,7 @@ pub async fn exchange(address: &str, request: &[u8]) -> Result<Answer> {
     // ignored.
     let _ = stream.write_all(request).await;
     let mut answer = Vec::new();
-    let read = timeout(PATIENCE, stream.read_to_end(&mut answer))
+    let read = timeout(WAIT_TIMEOUT, stream.read_to_end(&mut answer))
         .await
         .context("no answer")?;
     if let Err(error) = read
@@ -265,7 +265,7 @@ impl Pusher {
 
     async fn open_on(stream: TcpStream, address: &str, path: &str) -> Result<Self> {
         let url = format!("ws://{address}{path}");
-        let (socket, _) = timeout(PATIENCE, tokio_tungstenite::client_async(url, stream))
+        let (socket, _) = timeout(WAIT_TIMEOUT, tokio_tungstenite::client_async(url, stream))
             .await
             .context("no handshake")??;
         Ok(Self {
@@ -340,7 +340,7 @@ impl Pusher {
     /// The next frame as text.
     pub async fn text(&mut self) -> Result<Utf8Bytes> {
         loop {
-            match timeout(PATIENCE, self.socket.next())
+            match timeout(WAIT_TIMEOUT, self.socket.next())
                 .await
                 .context("no frame came")?
             {
@@ -357,7 +357,7 @@ impl Pusher {
     pub async fn closed(&mut self) -> Result<u16> {
         let frames = self.socket.by_ref();
         let mut frames = frames.skip_while(|frame| ready(matches!(frame, Ok(Message::Ping(_)))));
-        match timeout(PATIENCE, frames.next())
+        match timeout(WAIT_TIMEOUT, frames.next())
             .await
             .context("no close came")?
         {
@@ -399,7 +399,7 @@ impl EventStream {
         stream.write_all(request.as_bytes()).await?;
         let (mut stream, mut head) = (BufReader::new(stream), String::new());
         while !head.ends_with("\r\n\r\n") {
-            let read = timeout(PATIENCE, stream.read_line(&mut head)).await;
+            let read = timeout(WAIT_TIMEOUT, stream.read_line(&mut head)).await;
             if read.context("nothing came")?? == 0 {
                 return Err(std::io::Error::from(std::io::ErrorKind::UnexpectedEof).into());
             }
@@ -416,7 +416,7 @@ impl EventStream {
     pub async fn block(&mut self) -> Result<String> {
         loop {
             let Some(at) = self.buffer.windows(2).position(|end| end == b"\n\n") else {
-                timeout(PATIENCE, self.read())
+                timeout(WAIT_TIMEOUT, self.read())
                     .await
                     .context("nothing came")??;
                 continue;

@@ -18,7 +18,7 @@ use crate::nats::{Folder, NatsServer, free_address, free_port};
 use crate::process::{Dev, NodeProcess, binary, command_of, is_debug_build, older_binary, run};
 use crate::proxy::UdpProxy;
 use crate::verify::is_soak;
-use crate::{PATIENCE, SETTLES};
+use crate::{SETTLES, WAIT_TIMEOUT};
 
 /// The app of all gateways.
 pub const APP: &str = "app-id:app-key:app-secret";
@@ -384,7 +384,7 @@ impl Cluster {
     /// Waits until all processes report that they are ready. Panics with their answers if
     /// they do not.
     pub async fn ready(&self) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         for (name, admin) in self.admins() {
             loop {
                 let answer = get(admin, "/readyz").await;
@@ -459,7 +459,7 @@ impl Cluster {
     /// The name of the leader. Waits if an election is under way: nodes serve meanwhile, so a
     /// cluster can be ready without a leader.
     pub async fn leader(&self) -> Result<String> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         while Instant::now() < deadline {
             if let Some(leader) = self.present_leader().await {
                 return Ok(leader);

@@ -60,7 +60,7 @@ pub use skips::skipped;
 
 /// Longest time to wait for something that must happen. Far longer than needed, because
 /// the machine may be busy.
-pub const PATIENCE: Duration = Duration::from_secs(20);
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 /// Longest time to wait until hundreds of shards are at their intended owners.
 pub const SETTLES: Duration = Duration::from_secs(60);
 
@@ -93,17 +93,17 @@ pub async fn pace(period: Duration) {
     tokio::time::sleep(period).await;
 }
 
-/// Calls `probe` until it returns a value. Panics after [`PATIENCE`].
+/// Calls `probe` until it returns a value. Panics after [`WAIT_TIMEOUT`].
 pub async fn eventually<T, F>(what: &str, probe: impl FnMut() -> F) -> T
 where
     F: Future<Output = Option<T>>,
 {
-    eventually_within(PATIENCE, what, probe).await
+    eventually_within(WAIT_TIMEOUT, what, probe).await
 }
 
-/// Calls `probe` until it returns a value. Panics after `patience`.
+/// Calls `probe` until it returns a value. Panics after `timeout`.
 pub async fn eventually_within<T, F>(
-    patience: Duration,
+    timeout: Duration,
     what: &str,
     mut probe: impl FnMut() -> F,
 ) -> T
@@ -115,7 +115,7 @@ where
         if let Some(value) = probe().await {
             return value;
         }
-        assert!(began.elapsed() < patience, "timed out: {what}");
+        assert!(began.elapsed() < timeout, "timed out: {what}");
         pause_after(began.elapsed()).await;
     }
 }

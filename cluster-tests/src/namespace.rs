@@ -9,7 +9,7 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
-use crate::PATIENCE;
+use crate::WAIT_TIMEOUT;
 
 /// A Linux namespace that lives as long as this value.
 #[derive(Debug)]
@@ -43,7 +43,7 @@ impl Namespace {
         };
         let stdout = holder.stdout.take().context("stdout is piped")?;
         let mut lines = BufReader::new(stdout).lines();
-        let output = timeout(PATIENCE, lines.next_line()).await;
+        let output = timeout(WAIT_TIMEOUT, lines.next_line()).await;
         let made = output.context("no namespace in time, and no refusal")??;
         Ok(made.map(|line| Self {
             holder,

@@ -13,7 +13,7 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use crate::client::exchange;
-use crate::{PATIENCE, repository, signals, skipped};
+use crate::{WAIT_TIMEOUT, repository, signals, skipped};
 
 /// Ports to try. They are below the range for outgoing connections: a client that keeps
 /// trying to reach a dead server at a port of that range may connect to itself.
@@ -116,7 +116,7 @@ impl NatsServer {
             .spawn()
             .with_context(|| format!("{} does not run", self.binary.display()))?;
         self.child = Some(child);
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         while !self.log().contains("Server is ready") {
             let ended = self.child.as_mut().map(Child::try_wait).transpose()?;
             if let Some(Some(status)) = ended {
@@ -150,7 +150,7 @@ impl NatsServer {
         let before = reloads();
         self.folder.file("nats.conf", config)?;
         self.signal(Signal::HUP)?;
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         while reloads() == before {
             if Instant::now() > deadline {
                 bail!(

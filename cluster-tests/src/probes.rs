@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::PATIENCE;
+use crate::WAIT_TIMEOUT;
 use crate::client::EventStream;
 use crate::traffic::Publisher;
 
@@ -84,7 +84,7 @@ async fn probe(
             while !stream.block().await?.contains(&data) {}
             anyhow::Ok(())
         };
-        let received = timeout(PATIENCE, received).await;
+        let received = timeout(WAIT_TIMEOUT, received).await;
         received.with_context(|| format!("{data} into {channel} does not come"))??;
         took.push(PublicationTimes {
             received: began.elapsed(),

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 
 use crate::nats::Folder;
 use crate::usage::Usage;
-use crate::{PATIENCE, records, repository, signals, skipped};
+use crate::{WAIT_TIMEOUT, records, repository, signals, skipped};
 
 /// Path of the program: `TESTED_BINARY`, or else the debug build for clusters under load.
 pub fn binary() -> &'static Path {
@@ -138,7 +138,7 @@ pub async fn run_command(mut command: Command, input: impl AsRef<[u8]>) -> Resul
         // A command that ends early does not read its input.
         let _ = stdin.write_all(&input).await;
     });
-    let output = timeout(PATIENCE, child.wait_with_output())
+    let output = timeout(WAIT_TIMEOUT, child.wait_with_output())
         .await
         .context("the command did not end")??;
     writing.abort();
@@ -168,7 +168,7 @@ impl ServerProcess {
         let mut child = command.stdout(Stdio::piped()).stderr(file).spawn()?;
         let stdout = child.stdout.take().context("stdout is piped")?;
         let mut lines = BufReader::new(stdout).lines();
-        let began = timeout(PATIENCE, addresses(&mut lines)).await;
+        let began = timeout(WAIT_TIMEOUT, addresses(&mut lines)).await;
         let running = Self { child, log };
         match began {
             Ok(Ok(addresses)) => {
@@ -193,7 +193,7 @@ impl ServerProcess {
     pub fn log(&self) -> String {
         let began = Instant::now();
         let is_writing = |pid| crate::system::is_writing_log(pid, began.elapsed());
-        while self.child.id().is_some_and(is_writing) && began.elapsed() < PATIENCE {
+        while self.child.id().is_some_and(is_writing) && began.elapsed() < WAIT_TIMEOUT {
             std::thread::sleep(Duration::from_millis(1));
         }
         std::fs::read_to_string(&self.log).unwrap_or_default()
@@ -217,12 +217,12 @@ impl ServerProcess {
 
     /// Waits until the process ends.
     pub async fn ended(&mut self) -> Result<ExitStatus> {
-        self.ended_within(PATIENCE).await
+        self.ended_within(WAIT_TIMEOUT).await
     }
 
     /// Waits at most this long until the process ends.
-    pub async fn ended_within(&mut self, patience: Duration) -> Result<ExitStatus> {
-        Ok(timeout(patience, self.child.wait())
+    pub async fn ended_within(&mut self, limit: Duration) -> Result<ExitStatus> {
+        Ok(timeout(limit, self.child.wait())
             .await
             .context("the server did not end")??)
     }
@@ -358,16 +358,16 @@ impl NodeProcess {
     }
 
     /// Sends SIGTERM and waits until the node ends. It first gives away its shards, which
-    /// may take [`PATIENCE`] as well.
+    /// may take [`WAIT_TIMEOUT`] as well.
     pub async fn terminate(&mut self) -> Result<ExitStatus> {
         self.process.signal(rustix::process::Signal::TERM)?;
-        self.process.ended_within(2 * PATIENCE).await
+        self.process.ended_within(2 * WAIT_TIMEOUT).await
     }
 
     /// Like [`Self::terminate`], but sends a second signal if the node stays for its vote.
     pub async fn terminate_despite_its_vote(&mut self) -> Result<ExitStatus> {
         self.process.signal(rustix::process::Signal::TERM)?;
-        let stays = crate::eventually_within(2 * PATIENCE, "the drain ends", async || {
+        let stays = crate::eventually_within(2 * WAIT_TIMEOUT, "the drain ends", async || {
             let log = self.process.log();
             let ends = log.contains("shutting down");
             (ends || log.contains("the vote of this node is needed")).then_some(!ends)
@@ -468,7 +468,7 @@ impl Tool {
 
     /// The next line of its output.
     pub async fn line(&mut self) -> Result<String> {
-        let next = timeout(PATIENCE, self.output.next_line())
+        let next = timeout(WAIT_TIMEOUT, self.output.next_line())
             .await
             .context("no line came")??;
         next.context("it has ended")
@@ -484,7 +484,7 @@ impl Tool {
     pub async fn notes_until(&mut self, word: &str) -> Result<Vec<String>> {
         let mut notes = Vec::new();
         loop {
-            let next = timeout(PATIENCE, self.notes.next_line())
+            let next = timeout(WAIT_TIMEOUT, self.notes.next_line())
                 .await
                 .context("no note came")??;
             let note = next
@@ -500,7 +500,7 @@ impl Tool {
     /// Writes to its stdin, which stays open.
     pub async fn write(&mut self, text: &str) -> Result<()> {
         let input = self.input.as_mut().context("stdin is closed")?;
-        Ok(timeout(PATIENCE, input.write_all(text.as_bytes()))
+        Ok(timeout(WAIT_TIMEOUT, input.write_all(text.as_bytes()))
             .await
             .context("the tool does not read its stdin")??)
     }
@@ -514,7 +514,7 @@ impl Tool {
     /// Waits until the tool ends. Returns the rest of its output.
     pub async fn end(mut self) -> Result<CommandOutput> {
         drop(self.input.take());
-        let status = timeout(PATIENCE, self.child.wait())
+        let status = timeout(WAIT_TIMEOUT, self.child.wait())
             .await
             .context("the tool did not end")??;
         let (mut stdout, mut stderr) = (String::new(), String::new());

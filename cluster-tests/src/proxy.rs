@@ -481,7 +481,7 @@ async fn answer(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{PATIENCE, eventually};
+    use crate::{WAIT_TIMEOUT, eventually};
     use tokio::time::timeout;
 
     /// Longer than any answer takes that is not stalled.
@@ -507,7 +507,7 @@ mod tests {
 
     async fn comes(client: &mut TcpStream, text: &[u8]) -> Result<()> {
         let mut got = vec![0; text.len()];
-        timeout(PATIENCE, client.read_exact(&mut got)).await??;
+        timeout(WAIT_TIMEOUT, client.read_exact(&mut got)).await??;
         assert_eq!(got, text);
         Ok(())
     }
@@ -561,7 +561,7 @@ mod tests {
         client.write_all(b"one").await?;
         comes(&mut client, b"one").await?;
         proxy.cut();
-        let ended = timeout(PATIENCE, client.read(&mut [0])).await?;
+        let ended = timeout(WAIT_TIMEOUT, client.read(&mut [0])).await?;
         assert!(matches!(ended, Ok(0) | Err(_)), "{ended:?}");
         let mut again = TcpStream::connect(proxy.address()).await?;
         again.write_all(b"two").await?;
@@ -569,7 +569,7 @@ mod tests {
         proxy.refuse();
         let mut refused = TcpStream::connect(proxy.address()).await?;
         for client in [&mut again, &mut refused] {
-            let ended = timeout(PATIENCE, client.read(&mut [0])).await?;
+            let ended = timeout(WAIT_TIMEOUT, client.read(&mut [0])).await?;
             assert!(matches!(ended, Ok(0) | Err(_)), "{ended:?}");
         }
         proxy.heal();
@@ -634,7 +634,7 @@ mod tests {
         proxy.delay(Direction::Both, late);
         let began = Instant::now();
         client.send(b"hello").await?;
-        timeout(PATIENCE, client.recv(&mut [0; 64])).await??;
+        timeout(WAIT_TIMEOUT, client.recv(&mut [0; 64])).await??;
         assert!(began.elapsed() >= 2 * late);
         Ok(())
     }

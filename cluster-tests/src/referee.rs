@@ -32,7 +32,7 @@ pub(crate) enum Requests {
 
 impl Requests {
     /// How long they may fail before status has to say so.
-    fn patience(self) -> Duration {
+    fn timeout(self) -> Duration {
         Duration::from_secs(if self == Self::Publishes { 5 } else { 15 })
     }
 
@@ -99,7 +99,7 @@ pub(crate) fn attempted(address: &str, requests: Requests, began: Instant, is_se
 
 /// `dunlin verify` reports a publication that has been failing for five seconds.
 pub(crate) fn verify_fails() {
-    let since = Instant::now() - Requests::Publishes.patience();
+    let since = Instant::now() - Requests::Publishes.timeout();
     failed("", Requests::Publishes, since, since);
 }
 
@@ -125,7 +125,7 @@ fn failed(address: &str, requests: Requests, began: Instant, first: Instant) {
             "{requests:?} had been failing for {lasted:?}, but {text}"
         ));
     }
-    if now >= spell.first + requests.patience() && spell.yes.is_none() && !spell.is_asking {
+    if now >= spell.first + requests.timeout() && spell.yes.is_none() && !spell.is_asking {
         spell.is_asking = true;
         tokio::spawn(ask(address.into(), requests));
     }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::PATIENCE;
+use crate::WAIT_TIMEOUT;
 use crate::system::states;
 
 /// Sends a signal. After `SIGSTOP` it returns only when the process has stopped: the signal wakes one
@@ -14,7 +14,10 @@ pub fn send(pid: u32, signal: Signal) -> Result<()> {
     kill_process(Pid::from_raw(pid.try_into()?).context("a pid")?, signal)?;
     let began = Instant::now();
     while signal == Signal::STOP && !has_stopped(pid)? {
-        ensure!(began.elapsed() < PATIENCE, "process {pid} does not stop");
+        ensure!(
+            began.elapsed() < WAIT_TIMEOUT,
+            "process {pid} does not stop"
+        );
         std::thread::sleep(Duration::from_millis(1));
     }
     Ok(())

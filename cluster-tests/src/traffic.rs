@@ -16,7 +16,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
 use crate::client::{Answer, EventStream, Pusher, batch_request, event_request};
-use crate::{PATIENCE, referee};
+use crate::{WAIT_TIMEOUT, referee};
 
 /// Data of the last publication in a channel.
 pub const END: &str = "end";
@@ -73,7 +73,7 @@ impl Publisher {
         let began = Instant::now();
         let exchange = async {
             self.stream.write_all(request.as_bytes()).await?;
-            timeout(PATIENCE, self.answer())
+            timeout(WAIT_TIMEOUT, self.answer())
                 .await
                 .context("no answer")?
         };
@@ -198,7 +198,7 @@ impl Follower {
         task: JoinHandle<Result<Deliveries>>,
         attached: oneshot::Receiver<()>,
     ) -> Result<Self> {
-        match timeout(PATIENCE, attached).await {
+        match timeout(WAIT_TIMEOUT, attached).await {
             Ok(Ok(())) => Ok(Self(task)),
             Ok(Err(_)) => bail!("not attached: {:?}", task.await),
             Err(_) => bail!("not attached in time"),

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use crate::cluster::{APP, Cluster};
 use crate::process::command;
-use crate::{PATIENCE, referee};
+use crate::{WAIT_TIMEOUT, referee};
 
 /// Longer than any test; the test stops it earlier.
 const LONG: &str = "24h";
@@ -121,7 +121,7 @@ impl Verify {
         let output = timeout(ENDS, self.child.wait_with_output())
             .await
             .context("verify did not end")??;
-        let notes = timeout(PATIENCE, self.notes).await??;
+        let notes = timeout(WAIT_TIMEOUT, self.notes).await??;
         let report = serde_json::from_slice(&output.stdout)
             .with_context(|| format!("no report: {notes:?}"))?;
         referee::is_served_again().await?;

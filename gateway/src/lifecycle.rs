@@ -257,8 +257,8 @@ async fn serve(
         }
         let is_alone = restart::announce(&config, &to_mesh, &to_workers).await;
         // Members must not leave while their clients connect to another gateway.
-        let patience = (config.leaving.window + LAST_GRACE) * u32::from(!is_alone);
-        tokio::time::Instant::now() + patience
+        let timeout = (config.leaving.window + LAST_GRACE) * u32::from(!is_alone);
+        tokio::time::Instant::now() + timeout
     });
     let context = context::Context {
         started: std::time::Instant::now(),

@@ -18,7 +18,7 @@ use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::timeout;
 
 use crate::core::revocations::Revocations;
-use crate::core::token::key_set::{KeySet, PATIENCE};
+use crate::core::token::key_set::{KEY_TIMEOUT, KeySet};
 use crate::core::token::{self, Error, Grant, MissingKey, Purpose, Verified, Verify};
 use crate::metrics::Metrics;
 use crate::protocol::Opaque;
@@ -120,7 +120,7 @@ impl Tokens {
             verified => return verified,
         };
 
-        let verified = timeout(PATIENCE, self.await_key(&missing, verify)).await;
+        let verified = timeout(KEY_TIMEOUT, self.await_key(&missing, verify)).await;
         verified
             .ok()
             .flatten()

@@ -11,7 +11,7 @@ use crate::webhooks;
 /// Most questions in the queue. Further callers wait.
 pub(crate) const MAILBOX: usize = 64;
 /// How long an answer may take.
-const PATIENCE: Duration = Duration::from_secs(2);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A question and the channel for its answer.
 pub(crate) type Mail = (Question, oneshot::Sender<Answer>);
@@ -59,7 +59,7 @@ impl Inspector {
             }
             answered.await
         };
-        match tokio::time::timeout(PATIENCE, asked).await {
+        match tokio::time::timeout(ANSWER_TIMEOUT, asked).await {
             Ok(Ok(answer)) => answer,
             Ok(Err(_)) => Answer::Unavailable("the node is shutting down".into()),
             Err(_) => Answer::Unavailable("the node did not answer in time".into()),

@@ -21,7 +21,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 /// Longest wait for anything that has to happen. Long, because the machine may be busy.
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A directory for one test, with a certificate authority.
 struct Scratch {
@@ -81,11 +81,13 @@ struct Running {
 impl Running {
     async fn end(self) {
         self.stop.send_replace(true);
-        timeout(PATIENCE, self.membership.ended()).await.unwrap();
+        timeout(WAIT_TIMEOUT, self.membership.ended())
+            .await
+            .unwrap();
     }
 
     async fn registered(&self) -> NodeRef {
-        let registered = timeout(PATIENCE, self.membership.registered()).await;
+        let registered = timeout(WAIT_TIMEOUT, self.membership.registered()).await;
         registered.expect("in time").expect("registered")
     }
 
@@ -118,7 +120,7 @@ impl Running {
     /// Waits for a snapshot.
     async fn wait_for(&self, what: impl Fn(&MapSnapshot) -> bool) -> Arc<MapSnapshot> {
         let mut snapshot = self.membership.view.snapshot.clone();
-        let found = timeout(PATIENCE, snapshot.wait_for(|known| what(known))).await;
+        let found = timeout(WAIT_TIMEOUT, snapshot.wait_for(|known| what(known))).await;
         let found = found.unwrap_or_else(|_| panic!("{:?}", self.snapshot().members));
         Arc::clone(&found.expect("the node runs"))
     }
@@ -262,7 +264,7 @@ async fn a_leader_without_a_majority_says_that_it_is_not_ready() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    timeout(PATIENCE, alone).await.expect("it notices");
+    timeout(WAIT_TIMEOUT, alone).await.expect("it notices");
     leader.end().await;
 }
 
@@ -351,7 +353,7 @@ async fn foreign_node_is_refused_with_the_reason() {
     one.registered().await;
     let refusal = async |config: membership::Config| {
         let node = start(config, None);
-        let refused = timeout(PATIENCE, node.membership.registered()).await;
+        let refused = timeout(WAIT_TIMEOUT, node.membership.registered()).await;
         let text = refused.expect("in time").expect_err("refused").to_string();
         node.end().await;
         text
@@ -415,7 +417,7 @@ async fn foreign_node_is_refused_with_the_reason() {
             }
         }
     };
-    let text = timeout(PATIENCE, refused).await.expect("in time");
+    let text = timeout(WAIT_TIMEOUT, refused).await.expect("in time");
     assert!(text.contains("belongs to node a"), "{text}");
 }
 
@@ -491,7 +493,7 @@ async fn nodes_that_all_moved_find_each_other_again() {
     let nobody = tokio::net::UdpSocket::bind(("127.0.0.1", ports[3]));
     let nobody = nobody.await.unwrap();
     let a = one("a", 2, &ports[3..]);
-    let called = timeout(PATIENCE, nobody.recv(&mut [0; 2_048])).await;
+    let called = timeout(WAIT_TIMEOUT, nobody.recv(&mut [0; 2_048])).await;
     called.expect("in time").unwrap();
     drop(nobody);
     let b = one("b", 3, &[]);
@@ -540,7 +542,7 @@ async fn a_copy_of_a_data_directory_is_refused() {
         ..config(&scratch, "b", ports[2], &ports[..2])
     };
     let twin = start(twin, None);
-    let refused = timeout(PATIENCE, twin.membership.registered()).await;
+    let refused = timeout(WAIT_TIMEOUT, twin.membership.registered()).await;
     let text = refused.expect("in time").expect_err("refused").to_string();
     assert!(text.contains("copies of one data directory"), "{text}");
     twin.end().await;

@@ -221,15 +221,15 @@ impl Mesh {
 
     async fn end(self) {
         self.stop.send(true).expect("the node listens");
-        let ended = tokio::time::timeout(PATIENCE, self.node.join()).await;
+        let ended = tokio::time::timeout(WAIT_TIMEOUT, self.node.join()).await;
         ended.expect("in time").expect("without failure");
     }
 }
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 async fn next(subscription: &mut Subscription) -> Message {
-    let bytes = tokio::time::timeout(PATIENCE, subscription.next()).await;
+    let bytes = tokio::time::timeout(WAIT_TIMEOUT, subscription.next()).await;
     let bytes = bytes.expect("in time").expect("the bus is open");
     codec::decode(&bytes).expect("a message")
 }
@@ -437,7 +437,7 @@ async fn replaced_node_ends_with_the_reason() {
         mesh.send(Address::NodeBeats, &beat(cluster, incarnation, 0));
     }
     let metrics = Arc::clone(&mesh.metrics);
-    let ended = tokio::time::timeout(PATIENCE, mesh.node.join()).await;
+    let ended = tokio::time::timeout(WAIT_TIMEOUT, mesh.node.join()).await;
     let error = ended.expect("in time").expect_err("it ends by itself");
     assert!(
         matches!(

@@ -8,7 +8,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { freePort } from "../port.mjs";
 import { send } from "../signals.mjs";
-import { PATIENCE_MS, now, run } from "../tokens/support.mjs";
+import { WAIT_TIMEOUT_MS, now, run } from "../tokens/support.mjs";
 import { eventually } from "../wait.mjs";
 import { CentrifugeWire, http, jwt } from "./wire.mjs";
 
@@ -16,7 +16,7 @@ export const SHOP = { id: "shop", key: "shop-key", secret: "the secret of the sh
 export const argument = ({ id, key, secret }) => `${id}:${key}:${secret}`;
 export const table = ({ id, key, secret }, more = "") => `[[apps]]\nid = "${id}"\nkey = "${key}"\nsecret = "${secret}"\n${more}\n`;
 export const token = (claims, { key, secret } = SHOP) => jwt(secret, { exp: now() + 600, ...claims }, { kid: key });
-export const patiently = (what, look, ms = PATIENCE_MS) => eventually(what, look, { ms, intervalMs: 200 });
+export const patiently = (what, look, ms = WAIT_TIMEOUT_MS) => eventually(what, look, { ms, intervalMs: 200 });
 const address = async () => `127.0.0.1:${await freePort()}`;
 
 /** Calls the server API with the secret. Resolves to the result. */

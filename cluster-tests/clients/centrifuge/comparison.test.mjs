@@ -18,7 +18,7 @@ import { API_KEY, SECRET, Side } from "./comparison/side.mjs";
 
 const { DUNLIN, CENTRIFUGO, SEEDS = 5000, FROM = 1 } = process.env;
 /** Sequences that run at once, and how long pushes and counts may follow their step. */
-const [TOGETHER, PATIENCE_MS] = [24, 3000];
+const [TOGETHER, WAIT_TIMEOUT_MS] = [24, 3000];
 const read = (path) => readFileSync(new URL(`../../../${path}`, import.meta.url), "utf8");
 const listed = new Map(read("dunlin/config/core/src/import/differences/centrifugo.txt").trim().split("\n").map((line) => line.match(/^(\S+) \S+ (.*)/).slice(1)));
 
@@ -49,7 +49,7 @@ async function compare(seed, origins, count) {
       await Promise.all(sides.map((side) => side.perform(step)));
       // Pushes and closes can follow a reply. Those that both servers lack so far are compared after the next step.
       await sleep(at + 1 < drawn.steps.length ? 15 : 200);
-      for (const deadline = Date.now() + PATIENCE_MS; ; await sleep(30)) {
+      for (const deadline = Date.now() + WAIT_TIMEOUT_MS; ; await sleep(30)) {
         const [ours, theirs] = sides.map((side) => side.seen());
         const facts = { step, earlier: drawn.steps.slice(0, at), isProtobuf: drawn.isProtobuf, ours, theirs, isOverdue: Date.now() > deadline };
         const excuse = (excuses, more) => Object.keys(excuses).find((name) => excuses[name]({ ...facts, ...more }));

@@ -16,7 +16,7 @@ import { eventually } from "../wait.mjs";
 import { clear, range } from "./support.mjs";
 
 const test = unless(withoutBrowser);
-const PATIENCE = { ms: 90_000, intervalMs: 200 };
+const WAIT_TIMEOUT = { ms: 90_000, intervalMs: 200 };
 const QUESTION = "How do <b>these words</b> reach me?";
 /** A model that yields the words of the test, so that the answer cannot end before a step. */
 const DICTATED = `
@@ -40,7 +40,7 @@ async function ask(t, model) {
   const worker = new Worker(join(copy, "answer/server.mjs"), { env, stdout: true });
   const [line] = await within("the backend", once(createInterface(worker.stdout), "line"));
   const [page, errors] = [await browser.newPage({ viewport: { width: 900, height: 680 } }), []];
-  page.setDefaultTimeout(PATIENCE.ms);
+  page.setDefaultTimeout(WAIT_TIMEOUT.ms);
   page.on("pageerror", (error) => errors.push(error));
   t.after(async () => {
     await Promise.all([page.close(), worker.terminate(), rm(copy, { recursive: true })]);
@@ -63,10 +63,10 @@ async function ask(t, model) {
     },
     async isStored() {
       const stored = async () => (await (await fetch(new URL(`answers/${id}`, page.url()))).json()).text;
-      await eventually("the stored text", async () => (await stored()) === text, PATIENCE);
+      await eventually("the stored text", async () => (await stored()) === text, WAIT_TIMEOUT);
     },
     async isShown() {
-      await eventually("the last word", async () => (await page.textContent("#answer")).endsWith(text.slice(-9)), PATIENCE);
+      await eventually("the last word", async () => (await page.textContent("#answer")).endsWith(text.slice(-9)), WAIT_TIMEOUT);
       assert.equal(await page.textContent("#answer"), text);
     },
   };
@@ -78,7 +78,7 @@ async function reload(page, meanwhile) {
   const held = new Promise((resolve) => (hold = resolve));
   await page.route("**/token", hold, { times: 1 });
   await page.reload();
-  const request = await within("the request for a token", held, PATIENCE.ms);
+  const request = await within("the request for a token", held, WAIT_TIMEOUT.ms);
   await meanwhile();
   await request.continue();
 }

@@ -7,14 +7,14 @@ import { Inbox, channelName, gateways, unless } from "../support.mjs";
 import { eventually } from "../wait.mjs";
 import { backend, range, read, socket, stream } from "./support.mjs";
 
-const PATIENCE_MS = 120_000;
+const WAIT_TIMEOUT_MS = 120_000;
 /** Fewer than the history keeps, so no client may get a gap, however slow the machine is. */
 const ROWS = 240;
 
 /** Repeats a request while no owner answers. */
 function repeated(request) {
   const attempt = () => request().catch((error) => assert.equal(error.status, 503, error));
-  return eventually("an owner", attempt, { ms: PATIENCE_MS });
+  return eventually("an owner", attempt, { ms: WAIT_TIMEOUT_MS });
 }
 
 unless(withoutKiller)("each client has every row, from its state or from the channel", async (t) => {
@@ -25,7 +25,7 @@ unless(withoutKiller)("each client has every row, from its state or from the cha
     const { position } = await repeated(() => read(channel, { limit: 0 }));
     const loaded = database.items.length;
     // A subscription without the position would miss these rows.
-    await database.when("more rows", (rows) => rows.length >= Math.min(loaded + 10, ROWS), PATIENCE_MS);
+    await database.when("more rows", (rows) => rows.length >= Math.min(loaded + 10, ROWS), WAIT_TIMEOUT_MS);
     const subscribe = number % 4 < 2 ? socket : stream;
     return { loaded, subscriber: subscribe(t, channel, position, { at: gateways[number % gateways.length] }) };
   }

@@ -10,7 +10,7 @@ export const nodes = () => Object.keys(processes).filter((name) => !processes[na
 
 /** By which a time may differ from the measured one. A debug build shares the machine with other tests. */
 export const FACTOR = process.env.IS_DEBUG_BUILD === "true" ? 2.5 : 1.5;
-const PATIENCE = { ms: 30_000, intervalMs: 100 };
+const WAIT_TIMEOUT = { ms: 30_000, intervalMs: 100 };
 
 /** The families that were compared with something. */
 export const compared = new Set();
@@ -90,7 +90,7 @@ export async function agree(rows, before) {
     [measured, counted] = [0, 1].map((side) => Object.fromEntries(differing.map(([name, pair]) => [name, pair[side]])));
     return differing.length === 0 && page;
   };
-  return eventually(() => `the metrics ${JSON.stringify(measured)} to be ${JSON.stringify(counted)}`, look, PATIENCE);
+  return eventually(() => `the metrics ${JSON.stringify(measured)} to be ${JSON.stringify(counted)}`, look, WAIT_TIMEOUT);
 }
 
 /** Fails unless a metric is within `FACTOR` of what the test has measured: from `least` to `most`. */

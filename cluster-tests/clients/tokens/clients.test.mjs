@@ -5,7 +5,7 @@ import { describe } from "node:test";
 import Echo from "laravel-echo";
 import Pusher from "pusher-js";
 import { Inbox, app, bound, channelName, documented, gateways, publisher, pusherClient, reach, signature, subscribe, within } from "../support.mjs";
-import { PATIENCE_MS, appToken, config, connect, dunlin, listen, now, test, tokenOptions } from "./support.mjs";
+import { WAIT_TIMEOUT_MS, appToken, config, connect, dunlin, listen, now, test, tokenOptions } from "./support.mjs";
 
 const [near, far] = [gateways[0], gateways.at(-1)];
 const backend = publisher({ at: far });
@@ -43,7 +43,7 @@ test("pusher-js opens 100 channels at once with a large token", async (t) => {
   const token = ofUser(channelName(), { padding: "x".repeat(1500) });
   const { client, frames } = pusherClient(t, tokenOptions(() => token));
   for (let count = 0; count < 100; count++) client.subscribe(channelName("private-"));
-  await frames.when("all answers", (all) => all.length >= 100 || all.some(({ event }) => event.endsWith("error")), PATIENCE_MS);
+  await frames.when("all answers", (all) => all.length >= 100 || all.some(({ event }) => event.endsWith("error")), WAIT_TIMEOUT_MS);
   assert.deepEqual(frames.items.filter(({ event }) => !event.endsWith("succeeded")), []);
 });
 
@@ -126,10 +126,10 @@ describe("over time", { concurrency: true }, () => {
     assert.equal((await signed.ask("dunlin:token", { token })).exp, null);
     await clock.join(channel, await ofUser(user, { exp: exp + 3 }));
     token = await ofUser(user);
-    const [id, returned] = [refreshing.connection.socket_id, bound(returning.channel(channel), "pusher:subscription_succeeded", PATIENCE_MS)];
+    const [id, returned] = [refreshing.connection.socket_id, bound(returning.channel(channel), "pusher:subscription_succeeded", WAIT_TIMEOUT_MS)];
 
     for (const client of [subscriber, signedIn]) {
-      assert.equal((await client.closed(PATIENCE_MS)).code, 4200);
+      assert.equal((await client.closed(WAIT_TIMEOUT_MS)).code, 4200);
       assert.ok(Date.now() > exp * 1000 - 500, "closed early");
       // The second warning is for libraries that return their stored token until shortly before its end.
       assert.deepEqual(client.frames.items.filter(({ event }) => event === "dunlin:token_expiring").map(({ data }) => JSON.parse(data)), [{ exp }, { exp }]);
@@ -152,7 +152,7 @@ describe("over time", { concurrency: true }, () => {
     await opened.when("the subscriptions", ({ length }) => length === 4);
     await server.stop();
     await server.start();
-    await opened.when("their return", ({ length }) => length === 8, PATIENCE_MS);
+    await opened.when("their return", ({ length }) => length === 8, WAIT_TIMEOUT_MS);
     await Promise.all([...channels.map((channel) => bound(channel, "e")), publisher({ at: server.at }).trigger(["private-a", "presence-a"], "e", "x")]);
     assert.equal(requests, 2, "one for each page, before the restart");
     assert.equal((await server.metrics()).match(/^dunlin_token_checks_total\S* (\d+)/m)[1], "2", "one for each connection");

@@ -5,7 +5,7 @@ import { createHmac, sign } from "node:crypto";
 import { once } from "node:events";
 import WebSocket from "ws";
 import { app, within } from "../support.mjs";
-import { CLAIMS, ISSUER, PATIENCE_MS, appToken, config, connect, dunlin, expectAll, keyServer, newKey, now, routes, signer, test } from "./support.mjs";
+import { CLAIMS, ISSUER, WAIT_TIMEOUT_MS, appToken, config, connect, dunlin, expectAll, keyServer, newKey, now, routes, signer, test } from "./support.mjs";
 
 const [rsa, curve, stranger, weak] = [newKey("RS256"), newKey(), newKey(), newKey("RS256", { modulusLength: 1024 })];
 const valid = { ...CLAIMS, exp: now() + 600 };
@@ -62,7 +62,7 @@ async function centrifuge({ at }, token) {
   const socket = new WebSocket(`ws://${at.host}/app/${app.key}/connection/websocket`);
   await once(socket, "open");
   socket.send(JSON.stringify({ id: 1, connect: { token } }));
-  const [answer] = await within("the reply", Promise.race([once(socket, "message"), once(socket, "close")]), PATIENCE_MS);
+  const [answer] = await within("the reply", Promise.race([once(socket, "message"), once(socket, "close")]), WAIT_TIMEOUT_MS);
   socket.terminate();
   return String(answer);
 }

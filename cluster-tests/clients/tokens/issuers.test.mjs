@@ -5,7 +5,7 @@ import { randomUUID } from "node:crypto";
 import Provider from "oidc-provider";
 import { documented, publisher, pusherClient, subscribe } from "../support.mjs";
 import { eventually } from "../wait.mjs";
-import { CHANNEL, CLAIMS, ISSUER, PATIENCE_MS, config, connect, dunlin, expectAll, keyServer, listen, newKey, now, routes, signer, test, tokenOptions } from "./support.mjs";
+import { CHANNEL, CLAIMS, ISSUER, WAIT_TIMEOUT_MS, config, connect, dunlin, expectAll, keyServer, listen, newKey, now, routes, signer, test, tokenOptions } from "./support.mjs";
 
 test("each algorithm works on every route, from a key set and from the configuration", async (t) => {
   const keys = ["RS256", "ES256", "ES384", "EdDSA", "Ed25519"].map((alg) => newKey(alg));
@@ -118,7 +118,7 @@ test("a stored app gets the settings of format 3 when the upgrade is finished", 
   await eventually("the app", async () => (await create()).code === 0);
 });
 
-const becomes = (status, all) => eventually(`status ${status}`, async () => (await all.history())[0] === status, { ms: PATIENCE_MS });
+const becomes = (status, all) => eventually(`status ${status}`, async () => (await all.history())[0] === status, { ms: WAIT_TIMEOUT_MS });
 
 test("issuers change with the file, and open connections stay", async (t) => {
   const [key, server] = [newKey(), await dunlin(t, config())];

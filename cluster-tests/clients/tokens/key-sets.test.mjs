@@ -5,7 +5,7 @@ import { Agent, get } from "node:http";
 import { describe } from "node:test";
 import { app, bound, pusherClient } from "../support.mjs";
 import { eventually } from "../wait.mjs";
-import { CHANNEL, ISSUER, PATIENCE_MS, appToken, config, connect, dunlin, expectAll, keyServer, newKey, now, routes, test, tokenOptions } from "./support.mjs";
+import { CHANNEL, ISSUER, WAIT_TIMEOUT_MS, appToken, config, connect, dunlin, expectAll, keyServer, newKey, now, routes, test, tokenOptions } from "./support.mjs";
 
 async function start(t, fault) {
   const key = newKey();
@@ -19,7 +19,7 @@ async function start(t, fault) {
 function status(server, text, has = true) {
   let last;
   const look = async () => (last = await server.command("status")).stdout.includes(text) === has && last;
-  return eventually(() => `${text} in ${last?.stdout}`, look, { ms: PATIENCE_MS, intervalMs: 1000 });
+  return eventually(() => `${text} in ${last?.stdout}`, look, { ms: WAIT_TIMEOUT_MS, intervalMs: 1000 });
 }
 
 describe("key sets", { concurrency: true }, () => {
@@ -38,10 +38,10 @@ describe("key sets", { concurrency: true }, () => {
     assert.equal((await fetch(`${server.admin}readyz`)).status, 200);
     await expectAll(200, routes(t, server, await appToken({ sub: "42", subscribe: ["*"], publish: ["*"] })));
     const { client, frames } = pusherClient(t, { at: server.at, ...tokenOptions(key.sign) });
-    const subscribed = bound(client.subscribe(CHANNEL), "pusher:subscription_succeeded", 2 * PATIENCE_MS);
+    const subscribed = bound(client.subscribe(CHANNEL), "pusher:subscription_succeeded", 2 * WAIT_TIMEOUT_MS);
     const [code, text] = await routes(t, server, await key.sign()).stream();
     assert.deepEqual([code, JSON.parse(text).code], [503, "keys_unavailable"]);
-    await frames.first("code 4100", ({ data }) => data.code === 4100, PATIENCE_MS);
+    await frames.first("code 4100", ({ data }) => data.code === 4100, WAIT_TIMEOUT_MS);
     const outage = await status(server, "none of its tokens is accepted");
     assert.equal(outage.code, 1);
     assert.ok(outage.stdout.includes(`${provider.url}/certs/***`), outage.stdout);
@@ -90,7 +90,7 @@ describe("key sets", { concurrency: true }, () => {
     const { server } = await start(t);
     const [client, auth] = [await connect(t, server.at), await newKey().sign({ iat: now() - 60 })];
     for (let number = 0; number < 40; number++) client.send("pusher:subscribe", { channel: `private-${number}`, auth });
-    await client.frames.when("the refusals", (frames) => frames.filter(({ data }) => data.status === 401).length === 40, PATIENCE_MS);
+    await client.frames.when("the refusals", (frames) => frames.filter(({ data }) => data.status === 401).length === 40, WAIT_TIMEOUT_MS);
   });
 });
 
@@ -108,7 +108,7 @@ test("10,000 unknown kids cause one fetch in 10 s, and known keys work meanwhile
       statuses.add(answer.resume().statusCode);
     }
   };
-  const known = eventually("a full queue", () => statuses.has(503), { ms: PATIENCE_MS }).then(() => expectAll(200, routes(t, server, token)));
+  const known = eventually("a full queue", () => statuses.has(503), { ms: WAIT_TIMEOUT_MS }).then(() => expectAll(200, routes(t, server, token)));
   // More senders than tokens may wait.
   await Promise.all([known, ...Array.from({ length: 1040 }, sender)]);
   assert.deepEqual([...statuses].sort(), [401, 503]);

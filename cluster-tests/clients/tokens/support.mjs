@@ -16,7 +16,7 @@ import { Inbox, RawClient, app, documented, unless, within } from "../support.mj
 /** A test that runs the program. */
 export const test = unless(!process.env.DUNLIN && "DUNLIN is not set to the path of the binary");
 /** Long enough for several fetches of a key set. */
-export const PATIENCE_MS = 90_000;
+export const WAIT_TIMEOUT_MS = 90_000;
 export const now = () => Math.floor(Date.now() / 1000);
 
 /** A function that signs claims with `jose`. */
@@ -101,7 +101,7 @@ export async function dunlin(t, text, variables = {}) {
       child = spawn(process.env.DUNLIN, ["server", "--config", file], { env });
       child.stderr.on("data", (data) => (self.log += data));
       ended = once(child, "close");
-      await within("the server", Promise.race([once(child.stdout, "data"), ended.then(() => assert.fail(self.log))]), PATIENCE_MS);
+      await within("the server", Promise.race([once(child.stdout, "data"), ended.then(() => assert.fail(self.log))]), WAIT_TIMEOUT_MS);
     },
     stop: (signal = "SIGKILL") => (child.kill(signal), ended),
     command: (...args) => run([...args, "--admin", admin.host]),
@@ -124,7 +124,7 @@ export async function connect(t, at, key = app.key) {
     const before = client.frames.items.length;
     client.socket.send(JSON.stringify({ event: name, data: request, channel }));
     const isAnswer = ({ event }, index) => index >= before && /error|succe|accepted/.test(event);
-    const { event, data } = await client.frames.first(`the answer to ${name}`, isAnswer, PATIENCE_MS);
+    const { event, data } = await client.frames.first(`the answer to ${name}`, isAnswer, WAIT_TIMEOUT_MS);
     return { event, ...(typeof data === "string" ? JSON.parse(data) : data) };
   };
   client.join = async (channel, auth, more) => {

@@ -19,7 +19,7 @@ use crate::installation::{BUDGET_MIB, GATEWAYS, NODE_WITH_BAD_DISK, NODES, TLS_G
 use crate::operator::{shows, status_has, status_says};
 use crate::{Day, judge, load, soon, within};
 
-/// The alert for a process that is down fires within the patience of [`soon`] after this time.
+/// The alert for a process that is down fires within the timeout of [`soon`] after this time.
 const ALERTS_AFTER: Duration = Duration::from_secs(270);
 /// The most resident memory of a node with its budget.
 const PEAK_MIB: usize = BUDGET_MIB * 3 / 2 + 100;

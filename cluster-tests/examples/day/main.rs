@@ -40,7 +40,7 @@ use plan::{Plan, Step};
 /// processes, and the quiet end of the day.
 const GROWTH_MAX: f64 = 1.25;
 /// Longest wait for a check to pass. Status counts refused requests for a minute.
-const PATIENCE: Duration = Duration::from_secs(90);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(90);
 
 struct Day {
     installation: Installation,
@@ -240,11 +240,11 @@ async fn judge(name: &'static str, verify: Verify) -> Result<()> {
 
 /// Repeats a check until it passes. Returns its last error if it never does.
 async fn soon<T>(check: impl AsyncFnMut() -> Result<T>) -> Result<T> {
-    within(PATIENCE, check).await
+    within(CHECK_TIMEOUT, check).await
 }
 
-async fn within<T>(patience: Duration, mut check: impl AsyncFnMut() -> Result<T>) -> Result<T> {
-    let deadline = Instant::now() + patience;
+async fn within<T>(timeout: Duration, mut check: impl AsyncFnMut() -> Result<T>) -> Result<T> {
+    let deadline = Instant::now() + timeout;
     loop {
         let result = check().await;
         if result.is_ok() || Instant::now() >= deadline {

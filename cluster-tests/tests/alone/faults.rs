@@ -16,7 +16,7 @@ use cluster_tests::nats::NatsServer;
 use cluster_tests::proxy::{Direction, TcpProxy};
 use cluster_tests::traffic::{END, Follower, Publisher};
 use cluster_tests::verify::{Load, Verdict, Verify, is_soak};
-use cluster_tests::{PATIENCE, eventually, lasts};
+use cluster_tests::{WAIT_TIMEOUT, eventually, lasts};
 use futures_util::future::try_join_all;
 use rustix::process::Signal;
 use tokio::time::Instant;
@@ -49,7 +49,7 @@ async fn works(cluster: &Cluster) -> Result<Duration> {
                 anyhow::Ok(())
             };
             if let Err(error) = published.await {
-                assert!(began.elapsed() < 2 * PATIENCE, "timed out: {error:#}");
+                assert!(began.elapsed() < 2 * WAIT_TIMEOUT, "timed out: {error:#}");
                 lasts(Duration::from_millis(20)).await;
             }
         }

@@ -28,7 +28,7 @@ async fn rails(url: String, mut stop: oneshot::Receiver<()>) -> Result<(u64, usi
     let mut redis = redis::Client::open(url)?
         .get_multiplexed_async_connection()
         .await?;
-    redis.set_response_timeout(cluster_tests::PATIENCE);
+    redis.set_response_timeout(cluster_tests::WAIT_TIMEOUT);
     let mut unheard = 0;
     for number in 1..100_000 {
         let (is_last, mut pipe) = (stop.try_recv().is_ok(), redis::pipe());

@@ -19,7 +19,7 @@ use cluster_tests::bar::promised;
 use cluster_tests::client::{Pusher, get, metric_at, publish};
 use cluster_tests::cluster::Cluster;
 use cluster_tests::nats::{self, Folder, NatsServer};
-use cluster_tests::{PATIENCE, eventually, pace, repository};
+use cluster_tests::{WAIT_TIMEOUT, eventually, pace, repository};
 use nkeys::KeyPair;
 use proto::subject::Subject;
 use proto_bus::{Bus, BusHandle, NatsBus, NatsOptions, Subscription, conformance};
@@ -70,7 +70,7 @@ async fn flows(bus: &NatsBus, to: &Subject, subscription: &mut Subscription, tex
             }
         }
     };
-    timeout(PATIENCE, flows).await.expect("messages flow");
+    timeout(WAIT_TIMEOUT, flows).await.expect("messages flow");
 }
 
 /// Everything that the test logs. Tests that read it run on one thread.
@@ -171,7 +171,7 @@ async fn messages_flow_once_the_bus_is_available() -> Result<()> {
     for _ in 0..100_000 {
         bus.publish(&to, Bytes::from_static(b"early"))?;
     }
-    assert!(began.elapsed() < PATIENCE / 4, "{:?}", began.elapsed());
+    assert!(began.elapsed() < WAIT_TIMEOUT / 4, "{:?}", began.elapsed());
     assert!(!bus.stats().connected);
     assert_eq!(bus.stats().unsent, 100_000);
     let line = log.line(&["WARN", "not reached", "Connection refused"]);
@@ -250,7 +250,7 @@ async fn hung_server_is_given_up_without_blocking_publishers() -> Result<()> {
             pace(Duration::from_millis(1)).await;
         }
     };
-    timeout(PATIENCE, hangs)
+    timeout(WAIT_TIMEOUT, hangs)
         .await
         .context("the connection is closed")?;
     assert!(
@@ -863,7 +863,7 @@ async fn roles_are_kept_apart_by(binary: &Path) -> Result<()> {
             }
         }
         assert!(
-            began.elapsed() < PATIENCE,
+            began.elapsed() < WAIT_TIMEOUT,
             "some permitted messages did not arrive: expected {all:?}, got {received:?}"
         );
     }

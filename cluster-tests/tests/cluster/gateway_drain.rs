@@ -6,7 +6,7 @@ use cluster_tests::client::{Pusher, get, metric_at, post_event, request};
 use cluster_tests::cluster::Cluster;
 use cluster_tests::traffic::Publisher;
 use cluster_tests::verify::{Load, Verify};
-use cluster_tests::{PATIENCE, eventually};
+use cluster_tests::{WAIT_TIMEOUT, eventually};
 use rustix::process::Signal;
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -131,7 +131,7 @@ async fn a_stopping_gateway_serves_until_load_balancers_notice() -> Result<()> {
     kept.write_all(b"GET /live HTTP/1.1\r\nhost: x\r\n\r\n")
         .await?;
     let mut answer = String::new();
-    timeout(PATIENCE, kept.read_to_string(&mut answer)).await??;
+    timeout(WAIT_TIMEOUT, kept.read_to_string(&mut answer)).await??;
     assert!(answer.contains("connection: close"), "{answer}");
     // A second signal ends the gateway at once.
     gateway.signal(Signal::TERM)?;

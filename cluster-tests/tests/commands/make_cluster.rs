@@ -8,7 +8,7 @@ use anyhow::{Context, Result, bail};
 use cluster_tests::cluster::is_ready;
 use cluster_tests::nats::{Folder, free_range};
 use cluster_tests::process::{CommandOutput, Tool, binary, command, run_command};
-use cluster_tests::{PATIENCE, eventually, nats, repository};
+use cluster_tests::{WAIT_TIMEOUT, eventually, nats, repository};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
@@ -75,7 +75,7 @@ impl Script {
 
     /// Waits for a line that contains these words.
     async fn line(&mut self, words: &str) -> Result<String> {
-        while let Some(line) = timeout(PATIENCE, self.lines.next_line()).await?? {
+        while let Some(line) = timeout(WAIT_TIMEOUT, self.lines.next_line()).await?? {
             self.printed.push(line.clone());
             if line.contains(words) {
                 return Ok(line);
@@ -116,7 +116,7 @@ impl Script {
     /// Sends SIGINT, as Ctrl-C does, and waits until the script ends.
     async fn interrupt(&mut self) -> Result<()> {
         kill_process(self.pid, Signal::INT)?;
-        let ended = timeout(PATIENCE, self.child.wait()).await;
+        let ended = timeout(WAIT_TIMEOUT, self.child.wait()).await;
         let status = ended.context("the script did not end")??;
         assert!(status.success(), "{status}");
         Ok(())

@@ -5,7 +5,7 @@ use cluster_tests::client::get;
 use cluster_tests::cluster::Cluster;
 use cluster_tests::nats::free_address;
 use cluster_tests::process::Tool;
-use cluster_tests::{PATIENCE, eventually};
+use cluster_tests::{WAIT_TIMEOUT, eventually};
 use rustix::process::Signal;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -35,9 +35,9 @@ async fn the_proxy_leads_to_a_node_that_answers_until_none_is_left() -> Result<(
     stream
         .write_all(b"GET /admin/watch HTTP/1.1\r\nhost: localhost\r\n\r\n")
         .await?;
-    timeout(PATIENCE, stream.read_u8()).await??;
+    timeout(WAIT_TIMEOUT, stream.read_u8()).await??;
     cluster.node(&frozen).signal(Signal::STOP)?;
-    timeout(2 * PATIENCE, stream.read_to_end(&mut Vec::new())).await??;
+    timeout(2 * WAIT_TIMEOUT, stream.read_to_end(&mut Vec::new())).await??;
     for _ in 0..20 {
         assert_ne!(answering(&proxy).await?, frozen);
     }
@@ -59,7 +59,7 @@ async fn the_proxy_leads_to_a_node_that_answers_until_none_is_left() -> Result<(
         .write_all(b"GET / HTTP/1.1\r\nhost: localhost\r\n\r\n")
         .await?;
     let mut answer = String::new();
-    timeout(PATIENCE, stream.read_to_string(&mut answer)).await??;
+    timeout(WAIT_TIMEOUT, stream.read_to_string(&mut answer)).await??;
     assert!(
         answer.starts_with("HTTP/1.1 503") && answer.contains("No node"),
         "{answer}"

@@ -15,7 +15,7 @@ use cluster_tests::member::Member;
 use cluster_tests::nats::{Folder, NatsServer};
 use cluster_tests::process::{Dev, older_or_skip};
 use cluster_tests::receiver::{Behaviour, Receiver};
-use cluster_tests::{PATIENCE, eventually, pace};
+use cluster_tests::{WAIT_TIMEOUT, eventually, pace};
 use gateway::protocol::pusher::auth::user_signature;
 use proto::app::Secret;
 use rustix::process::Signal;
@@ -60,7 +60,7 @@ impl Operator {
                 return Ok(answer.json());
             }
             ensure!(
-                began.elapsed() < PATIENCE,
+                began.elapsed() < WAIT_TIMEOUT,
                 "{path}: expected {part} in {}",
                 answer.body
             );
@@ -79,7 +79,10 @@ impl Operator {
                 ensure!(answer["next"].is_string(), "no next step in {answer}");
                 return Ok(answer);
             }
-            ensure!(began.elapsed() < PATIENCE, "expected {words} in {answer}");
+            ensure!(
+                began.elapsed() < WAIT_TIMEOUT,
+                "expected {words} in {answer}"
+            );
             pace(POLL).await;
         }
     }
@@ -119,7 +122,7 @@ impl Trace {
         let began = Instant::now();
         while !contains(&json!(self.events), &events) {
             ensure!(
-                began.elapsed() < PATIENCE,
+                began.elapsed() < WAIT_TIMEOUT,
                 "expected {events} in {}",
                 json!(self.events)
             );

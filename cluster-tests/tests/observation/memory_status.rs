@@ -5,7 +5,7 @@ use anyhow::Result;
 use cluster_tests::flood::{self, Flood};
 use cluster_tests::process::{Dev, run};
 use cluster_tests::single::Single;
-use cluster_tests::{PATIENCE, eventually_within};
+use cluster_tests::{WAIT_TIMEOUT, eventually_within};
 
 use crate::observation::node_conditions::{status_says, status_until};
 
@@ -33,7 +33,7 @@ async fn status_names_the_app_that_fills_the_memory_budget() -> Result<()> {
     })
     .await;
     // If a slow flood ends with a whole second of refusals, these are an outage for twenty seconds.
-    eventually_within(2 * PATIENCE, "everything is served again", async || {
+    eventually_within(2 * WAIT_TIMEOUT, "everything is served again", async || {
         let status = run(["status", "--admin", admin]).await.ok()?;
         status.status.success().then_some(())
     })

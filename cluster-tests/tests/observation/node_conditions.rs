@@ -14,7 +14,7 @@ use cluster_tests::process::{CommandOutput, Dev, run};
 use cluster_tests::receiver::{Behaviour, Receiver};
 use cluster_tests::single::{AbsentClient, Single};
 use cluster_tests::traffic::Publisher;
-use cluster_tests::{PATIENCE, eventually, pace};
+use cluster_tests::{WAIT_TIMEOUT, eventually, pace};
 use rcgen::{CertificateParams, Issuer, KeyPair};
 use rustix::process::Rlimit;
 use serde_json::json;
@@ -29,7 +29,7 @@ pub(crate) async fn status_until(
     expected: &str,
     is_expected: impl Fn(&CommandOutput) -> bool,
 ) -> CommandOutput {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     loop {
         let status = run(["status", "--admin", admin])
             .await

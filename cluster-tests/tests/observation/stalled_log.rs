@@ -9,7 +9,7 @@ use cluster_tests::client::{EventStream, get, metric_at, post_event_to};
 use cluster_tests::cluster::{Cluster, is_ready};
 use cluster_tests::nats::{Folder, free_address};
 use cluster_tests::process::{command, run};
-use cluster_tests::{PATIENCE, eventually};
+use cluster_tests::{WAIT_TIMEOUT, eventually};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt, BufReader};
@@ -74,7 +74,7 @@ async fn nodes_and_gateways_serve_and_stop_while_their_logs_are_not_read() -> Re
     drop(stream);
     for (mut server, _unread) in servers {
         signal(&server, Signal::TERM)?;
-        assert!(timeout(PATIENCE, server.wait()).await??.success());
+        assert!(timeout(WAIT_TIMEOUT, server.wait()).await??.success());
     }
     Ok(())
 }

@@ -58,7 +58,7 @@ async fn stats_are_sent_only_while_an_operator_looks() -> Result<()> {
     get(admin, "/admin/findings").await?;
     let mut count = 0;
     while count < 5 {
-        timeout(cluster_tests::PATIENCE, stats.next()).await?;
+        timeout(cluster_tests::WAIT_TIMEOUT, stats.next()).await?;
         count += 1;
     }
     while timeout(QUIET, stats.next()).await.is_ok() {

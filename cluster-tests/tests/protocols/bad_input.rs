@@ -93,7 +93,7 @@ async fn frames_that_arrive_in_pieces_are_reassembled() -> Result<()> {
     while !answer.contains("subscription_succeeded") {
         let mut buffer = [0; 1_024];
         let count =
-            tokio::time::timeout(cluster_tests::PATIENCE, stream.read(&mut buffer)).await??;
+            tokio::time::timeout(cluster_tests::WAIT_TIMEOUT, stream.read(&mut buffer)).await??;
         assert!(count > 0, "the server closed: {answer}");
         answer.push_str(&String::from_utf8_lossy(&buffer[..count]));
     }
@@ -121,8 +121,8 @@ async fn a_frame_sent_with_the_handshake_is_not_lost() -> Result<()> {
     stream.write_all(&bytes).await?;
     let mut answer = Vec::new();
     while !String::from_utf8_lossy(&answer).contains("pusher:pong") {
-        let read =
-            tokio::time::timeout(cluster_tests::PATIENCE, stream.read_buf(&mut answer)).await??;
+        let read = tokio::time::timeout(cluster_tests::WAIT_TIMEOUT, stream.read_buf(&mut answer))
+            .await??;
         assert!(read > 0, "the server closed");
     }
     Ok(())
@@ -342,7 +342,11 @@ async fn a_request_behind_a_refused_body_is_served() -> Result<()> {
         .write_all(b"GET /nothing HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n")
         .await?;
     let mut answers = String::new();
-    tokio::time::timeout(cluster_tests::PATIENCE, stream.read_to_string(&mut answers)).await??;
+    tokio::time::timeout(
+        cluster_tests::WAIT_TIMEOUT,
+        stream.read_to_string(&mut answers),
+    )
+    .await??;
     assert!(answers.starts_with("HTTP/1.1 413"), "{answers}");
     assert!(answers.contains("HTTP/1.1 404"), "{answers}");
     Ok(())
@@ -362,7 +366,8 @@ async fn bytes_that_are_not_http_end_only_their_own_connection() -> Result<()> {
         let _ = stream.shutdown().await;
         let mut answer = Vec::new();
         let ended =
-            tokio::time::timeout(cluster_tests::PATIENCE, stream.read_to_end(&mut answer)).await;
+            tokio::time::timeout(cluster_tests::WAIT_TIMEOUT, stream.read_to_end(&mut answer))
+                .await;
         assert!(ended.is_ok(), "the server closes the connection");
     }
     Pusher::connect(&server).await?.subscribe("fine").await?;

@@ -20,7 +20,7 @@ const APPS: &str = include_str!("../../clients/apps.toml");
 /// The apps that tests know in addition to the first one.
 const MORE_APPS: &str = "counted,disabled,large,small,strict";
 /// Longest time for one test file.
-const PATIENCE: Duration = Duration::from_secs(300);
+const FILE_TIMEOUT: Duration = Duration::from_secs(300);
 
 #[tokio::test]
 async fn pusher_js() -> Result<()> {
@@ -352,7 +352,7 @@ async fn with_killer(file: &str, apps: &str) -> Result<()> {
 pub(crate) async fn kill_on_request(listener: &TcpListener, cluster: &mut Cluster) -> Result<()> {
     loop {
         let (mut stream, _) = listener.accept().await?;
-        let requested_path = timeout(PATIENCE, requested_path(&mut stream)).await;
+        let requested_path = timeout(FILE_TIMEOUT, requested_path(&mut stream)).await;
         let killed = match requested_path.context("no request came").flatten() {
             Ok(what) => kill(cluster, &what).await,
             Err(error) => Err(error),
@@ -459,7 +459,7 @@ pub(crate) async fn run_node_test(
         .envs(records::folder().map(|folder| ("LOGS", folder)))
         .stdin(Stdio::null())
         .kill_on_drop(true);
-    let output = timeout(PATIENCE, node.output())
+    let output = timeout(FILE_TIMEOUT, node.output())
         .await
         .with_context(|| format!("{file} did not end"))?
         .context("cannot run node; `scripts/prerequisites` checks what is missing")?;

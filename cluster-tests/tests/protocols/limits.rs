@@ -9,7 +9,7 @@ use cluster_tests::client::{
     Answer, EventStream, KEY, Pusher, get, metric, post_event, publish, request,
 };
 use cluster_tests::process::Dev;
-use cluster_tests::{PATIENCE, eventually};
+use cluster_tests::{WAIT_TIMEOUT, eventually};
 use futures_util::future::try_join_all;
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -378,10 +378,10 @@ async fn idle_connections_end_when_the_configuration_says_so() -> Result<()> {
         assert!(stream.read(&mut answer).await? > 0);
         last = Instant::now();
     }
-    assert_eq!(timeout(PATIENCE, stream.read(&mut answer)).await??, 0);
+    assert_eq!(timeout(WAIT_TIMEOUT, stream.read(&mut answer)).await??, 0);
     assert!(last.elapsed() >= Duration::from_millis(900), "{last:?}");
     // This includes connections that have never sent a request.
     let mut silent = TcpStream::connect(&server.clients).await?;
-    assert_eq!(timeout(PATIENCE, silent.read(&mut answer)).await??, 0);
+    assert_eq!(timeout(WAIT_TIMEOUT, silent.read(&mut answer)).await??, 0);
     Ok(())
 }

@@ -13,7 +13,7 @@ use cluster_tests::client::{KEY, metric};
 use cluster_tests::nats::free_address;
 use cluster_tests::process::{Dev, run_command};
 use cluster_tests::single::Single;
-use cluster_tests::{PATIENCE, SETTLES, eventually, eventually_within};
+use cluster_tests::{SETTLES, WAIT_TIMEOUT, eventually, eventually_within};
 use futures_util::{SinkExt, StreamExt};
 use proto_bus::outgoing::{Tls, Verification};
 use rustls::pki_types::pem::PemObject;
@@ -132,7 +132,7 @@ async fn a_certificate_is_renewed_while_a_websocket_stays_open() -> Result<()> {
     let ping = Message::text(r#"{"event":"pusher:ping","data":{}}"#);
     client.send(ping).await?;
     for event in ["pusher:connection_established", "pusher:pong"] {
-        let frame = timeout(PATIENCE, client.next()).await?;
+        let frame = timeout(WAIT_TIMEOUT, client.next()).await?;
         assert!(frame.context("a frame")??.to_text()?.contains(event));
     }
     Ok(())
@@ -332,7 +332,7 @@ async fn answer(
 ) -> Result<String> {
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {
-        head.push(timeout(PATIENCE, stream.read_u8()).await??);
+        head.push(timeout(WAIT_TIMEOUT, stream.read_u8()).await??);
     }
     stream.write_all(text.as_bytes()).await?;
     stream.shutdown().await?;
@@ -358,7 +358,7 @@ async fn refusals_of_the_authority_are_named_with_their_pause() -> Result<()> {
         ("200 ", "<html>", ["not an ACME directory", "after 1 min"]),
     ] {
         let (mut server, listener) = start_with_mock(&place, &own).await?;
-        let (stream, _) = timeout(PATIENCE, listener.accept()).await??;
+        let (stream, _) = timeout(WAIT_TIMEOUT, listener.accept()).await??;
         let text = format!(
             "HTTP/1.1 {head}\r\ncontent-length: {}\r\n\r\n{body}",
             body.len()
@@ -374,7 +374,7 @@ async fn refusals_of_the_authority_are_named_with_their_pause() -> Result<()> {
 async fn a_silent_authority_is_named_and_delays_no_stop() -> Result<()> {
     let (place, own) = (Single::new()?, Certificate::new()?);
     let (mut server, listener) = start_with_mock(&place, &own).await?;
-    let _request = timeout(PATIENCE, listener.accept()).await??;
+    let _request = timeout(WAIT_TIMEOUT, listener.accept()).await??;
     let anyone = Tls::new(Verification::None, None)?;
     let stream = TcpStream::connect(&place.clients).await?;
     assert!(anyone.connect(DOMAIN, stream).await.is_err());
@@ -401,7 +401,7 @@ async fn requests_to_the_authority_go_through_the_proxy() -> Result<()> {
         format!("ops:hunter2@{}", proxy.local_addr()?),
     );
     let server = Dev::start_command(command).await?;
-    let (stream, _) = timeout(PATIENCE, proxy.accept()).await??;
+    let (stream, _) = timeout(WAIT_TIMEOUT, proxy.accept()).await??;
     let request = answer(stream, "HTTP/1.1 403 \r\ncontent-length: 0\r\n\r\n").await?;
     assert!(request.starts_with(&format!("CONNECT {authority} ")));
     assert!(!status_names(&server.admin, &["HTTPS_PROXY", "the proxy answers 403"]).await);
@@ -420,17 +420,17 @@ async fn a_check_gets_the_proof_and_nothing_else() -> Result<()> {
     authority.add_domain(DOMAIN).await?;
     let place = Single::new()?;
     let _server = start(&place, DOMAIN, &authority).await?;
-    let _check = timeout(PATIENCE, waiting.accept()).await??;
+    let _check = timeout(WAIT_TIMEOUT, waiting.accept()).await??;
     let connect = async |domain: &str, protocol: &str| {
         let tls = Tls::new(Verification::None, None)?.offering(protocol);
         let stream = TcpStream::connect(&place.clients).await?;
-        anyhow::Ok(tls.connect_within(PATIENCE, domain, stream).await?)
+        anyhow::Ok(tls.connect_within(WAIT_TIMEOUT, domain, stream).await?)
     };
     let mut stream = connect(DOMAIN, "acme-tls/1").await?;
     // The server may have closed the connection already.
     let _ = stream.write_all(b"GET /ready HTTP/1.0\r\n\r\n").await;
     let mut received = Vec::new();
-    let _ = timeout(PATIENCE, stream.read_to_end(&mut received)).await?;
+    let _ = timeout(WAIT_TIMEOUT, stream.read_to_end(&mut received)).await?;
     assert_eq!(String::from_utf8_lossy(&received), "");
     assert!(connect(DOMAIN, "http/1.1").await.is_err());
     assert!(connect(OTHER, "acme-tls/1").await.is_err());

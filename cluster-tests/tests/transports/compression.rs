@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use cluster_tests::certificate::Certificate;
 use cluster_tests::client::{KEY, metric, publish};
 use cluster_tests::process::Dev;
-use cluster_tests::{PATIENCE, eventually};
+use cluster_tests::{WAIT_TIMEOUT, eventually};
 use flate2::Compression;
 use flate2::write::{DeflateDecoder, DeflateEncoder};
 use serde_json::{Value, json};
@@ -40,7 +40,7 @@ impl Client {
         stream.write_all(request.as_bytes()).await?;
         let mut head = String::new();
         while !head.ends_with("\r\n\r\n") {
-            ensure!(timeout(PATIENCE, stream.read_line(&mut head)).await?? > 0);
+            ensure!(timeout(WAIT_TIMEOUT, stream.read_line(&mut head)).await?? > 0);
         }
         ensure!(head.starts_with("HTTP/1.1 101"), "{head}");
         let head = head.to_lowercase();
@@ -79,10 +79,10 @@ impl Client {
     async fn frame(&mut self) -> Result<(FrameHeader, Vec<u8>)> {
         let mut bytes = Vec::new();
         loop {
-            bytes.push(timeout(PATIENCE, self.stream.read_u8()).await??);
+            bytes.push(timeout(WAIT_TIMEOUT, self.stream.read_u8()).await??);
             if let Some((header, length)) = FrameHeader::parse(&mut Cursor::new(&bytes))? {
                 let mut payload = vec![0; length as usize];
-                timeout(PATIENCE, self.stream.read_exact(&mut payload)).await??;
+                timeout(WAIT_TIMEOUT, self.stream.read_exact(&mut payload)).await??;
                 return Ok((header, payload));
             }
         }

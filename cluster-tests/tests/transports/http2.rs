@@ -11,7 +11,7 @@ use cluster_tests::certificate::Certificate;
 use cluster_tests::client::{KEY, metric, publish, signed_query};
 use cluster_tests::cluster::Cluster;
 use cluster_tests::process::Dev;
-use cluster_tests::{PATIENCE, eventually, pace};
+use cluster_tests::{WAIT_TIMEOUT, eventually, pace};
 use futures_util::{SinkExt, StreamExt};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
@@ -52,8 +52,8 @@ impl Client {
 
     async fn ask(&self, request: Request<Full<Bytes>>) -> Result<Response<Incoming>> {
         let mut requests = self.0.clone();
-        timeout(PATIENCE, requests.ready()).await??;
-        Ok(timeout(PATIENCE, requests.send_request(request)).await??)
+        timeout(WAIT_TIMEOUT, requests.ready()).await??;
+        Ok(timeout(WAIT_TIMEOUT, requests.send_request(request)).await??)
     }
 
     async fn get(&self, path: &str) -> Result<Response<Incoming>> {
@@ -95,7 +95,7 @@ impl Client {
     async fn websocket(&self, path: &str) -> Result<WebSocket> {
         let answer = self.handshake(path, "13").await?;
         ensure!(answer.status() == 200, "{answer:?}");
-        let upgraded = timeout(PATIENCE, hyper::upgrade::on(answer)).await??;
+        let upgraded = timeout(WAIT_TIMEOUT, hyper::upgrade::on(answer)).await??;
         let stream = TokioIo::new(upgraded);
         Ok(WebSocket(
             WebSocketStream::from_raw_socket(stream, Role::Client, None).await,
@@ -119,7 +119,7 @@ struct WebSocket(WebSocketStream<TokioIo<Upgraded>>);
 
 impl WebSocket {
     async fn message(&mut self) -> Result<Message> {
-        Ok(timeout(PATIENCE, self.0.next())
+        Ok(timeout(WAIT_TIMEOUT, self.0.next())
             .await?
             .context("no frame")??)
     }
@@ -148,7 +148,7 @@ struct EventStream {
 impl EventStream {
     /// Reads more data. Returns `None` at the end.
     async fn more(&mut self) -> Result<Option<()>> {
-        match timeout(PATIENCE, self.body.frame()).await? {
+        match timeout(WAIT_TIMEOUT, self.body.frame()).await? {
             Some(frame) => {
                 let data = frame?.into_data().ok().context("data")?;
                 self.seen.push_str(std::str::from_utf8(&data)?);
@@ -264,7 +264,7 @@ async fn prior_knowledge_is_refused_with_a_reason_if_http2_is_off() -> Result<()
         .write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
         .await?;
     let mut answer = Vec::new();
-    timeout(PATIENCE, stream.read_to_end(&mut answer)).await??;
+    timeout(WAIT_TIMEOUT, stream.read_to_end(&mut answer)).await??;
     // Empty settings, then GOAWAY with HTTP_1_1_REQUIRED and a text.
     assert_eq!([answer[3], answer[12], answer[25]], [4, 7, 0x0d]);
     assert_eq!(usize::from(answer[11]), answer.len() - 18);
@@ -312,7 +312,7 @@ async fn http2_is_recognised_when_it_arrives_in_pieces() -> Result<()> {
     // The client sends a ping without settings. The server's settings come first.
     stream.write_all(&[0, 0, 0, 4, 0, 0, 0, 0, 0]).await?;
     let mut head = [0; 9];
-    timeout(PATIENCE, stream.read_exact(&mut head)).await??;
+    timeout(WAIT_TIMEOUT, stream.read_exact(&mut head)).await??;
     assert_eq!(head[3], 4, "a frame of settings");
     for (begins, status) in [("POST", "404"), ("PROPFIND", "404"), ("PRO", "404")] {
         let mut stream = TcpStream::connect(&server.clients).await?;
@@ -324,7 +324,7 @@ async fn http2_is_recognised_when_it_arrives_in_pieces() -> Result<()> {
             .write_all(format!("{second}{rest}").as_bytes())
             .await?;
         let mut answer = String::new();
-        timeout(PATIENCE, stream.read_to_string(&mut answer)).await??;
+        timeout(WAIT_TIMEOUT, stream.read_to_string(&mut answer)).await??;
         assert!(
             answer.starts_with(&format!("HTTP/1.1 {status}")),
             "{answer}"
@@ -336,7 +336,7 @@ async fn http2_is_recognised_when_it_arrives_in_pieces() -> Result<()> {
         .write_all(b"PRI * HTTP/1.1\r\nhost: x\r\n\r\n")
         .await?;
     let mut rest = Vec::new();
-    let _ = timeout(PATIENCE, stream.read_to_end(&mut rest)).await?;
+    let _ = timeout(WAIT_TIMEOUT, stream.read_to_end(&mut rest)).await?;
     Client::connect(&server.clients)
         .await?
         .publish("news", "on")
@@ -371,7 +371,7 @@ async fn an_unread_stream_ends_alone() -> Result<()> {
         (open_files(&server).ok()? <= before).then_some(())
     })
     .await;
-    while let Some(frame) = timeout(PATIENCE, stalled.body.frame()).await? {
+    while let Some(frame) = timeout(WAIT_TIMEOUT, stalled.body.frame()).await? {
         if frame.is_err() {
             break;
         }

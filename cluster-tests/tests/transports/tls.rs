@@ -16,7 +16,7 @@ use cluster_tests::certificate::{Certificate, handshake};
 use cluster_tests::client::{KEY, exchange, metric, signed_query};
 use cluster_tests::nats::Folder;
 use cluster_tests::process::{Dev, run};
-use cluster_tests::{PATIENCE, eventually};
+use cluster_tests::{WAIT_TIMEOUT, eventually};
 use futures_util::{SinkExt, StreamExt};
 use proto::time::UnixTime;
 use rcgen::{
@@ -50,9 +50,13 @@ async fn follow(stream: TlsStream<TcpStream>, channel: &str) -> Result<Client> {
 }
 
 async fn frame(client: &mut Client) -> Result<Value> {
-    let mut message = timeout(PATIENCE, client.next()).await.context("no frame")?;
+    let mut message = timeout(WAIT_TIMEOUT, client.next())
+        .await
+        .context("no frame")?;
     if let Some(Ok(Message::Ping(_))) = message {
-        message = timeout(PATIENCE, client.next()).await.context("no frame")?;
+        message = timeout(WAIT_TIMEOUT, client.next())
+            .await
+            .context("no frame")?;
     }
     match message {
         Some(Ok(Message::Text(text))) => Ok(serde_json::from_str(&text)?),
@@ -64,7 +68,7 @@ async fn frame(client: &mut Client) -> Result<Value> {
 async fn ask(mut stream: TlsStream<TcpStream>, request: &str) -> Result<String> {
     stream.write_all(request.as_bytes()).await?;
     let mut answer = Vec::new();
-    timeout(PATIENCE, stream.read_to_end(&mut answer)).await??;
+    timeout(WAIT_TIMEOUT, stream.read_to_end(&mut answer)).await??;
     Ok(String::from_utf8(answer)?)
 }
 
@@ -124,7 +128,7 @@ async fn clients_and_backends_connect_by_tls() -> Result<()> {
     let mut until = async |text: &str| -> Result<()> {
         while !seen.contains(text) {
             let mut buffer = [0; 4_096];
-            let count = timeout(PATIENCE, stream.read(&mut buffer)).await??;
+            let count = timeout(WAIT_TIMEOUT, stream.read(&mut buffer)).await??;
             anyhow::ensure!(count > 0, "it ended: {seen}");
             seen.push_str(std::str::from_utf8(&buffer[..count])?);
         }

@@ -158,11 +158,11 @@ impl ChangeRequest {
 
 /// The head of a request, and its body.
 async fn read(request: Request, admin: &Admin) -> Result<(Call, String), EarlyResponse> {
-    const PATIENCE: Duration = Duration::from_secs(10);
+    const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
     let (mut parts, body) = request.into_parts();
     let call = Call::from_request_parts(&mut parts, admin).await?;
     let reading = Bytes::from_request(Request::from_parts(parts, body), &());
-    let bytes = tokio::time::timeout(PATIENCE, reading).await;
+    let bytes = tokio::time::timeout(REQUEST_TIMEOUT, reading).await;
     let bytes = bytes.map_err(|_| (408, "the body has not arrived in time".to_owned()))?;
     let bytes = bytes.map_err(EarlyResponse::of)?;
     // Bytes that are no text must not count as an empty body.

@@ -20,7 +20,7 @@ use super::router::{EarlyResponse, Routes};
 use super::{Admin, admin_requests, apps};
 
 /// Maximum time for the replies of the other processes.
-const PATIENCE: Duration = Duration::from_secs(4);
+const REPLIES_TIMEOUT: Duration = Duration::from_secs(4);
 
 pub(super) fn add_to(router: &mut Routes) {
     router.other(&routes::SUPPORT_BUNDLE, download);
@@ -47,7 +47,7 @@ async fn download(State(admin): State<Admin>) -> Result<Response, EarlyResponse>
                 Err((_, why)) => incomplete = Some(format!("not all processes are known: {why}")),
             }
         }
-        admin_requests::ask_all(&admin, peers, AdminRequest::Describe, PATIENCE).await
+        admin_requests::ask_all(&admin, peers, AdminRequest::Describe, REPLIES_TIMEOUT).await
     };
     let (overview, (described, unanswered)) =
         tokio::join!(admin.with_view(bundle::overview), replies);

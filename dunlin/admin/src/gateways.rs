@@ -21,7 +21,7 @@ use crate::admin_requests;
 use admin_core::wire::api::process::Draining;
 
 /// Maximum time for a gateway's answer; longer than a publish can take.
-const PATIENCE: Duration = Duration::from_secs(7);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(7);
 
 pub(super) fn add_to(router: &mut Routes) {
     router.json(&routes::DRAIN, leave);
@@ -134,7 +134,7 @@ async fn order(admin: &Admin, gateway: GatewayId, task: Task) -> Result<(), Refu
             }
         }
     };
-    let error = tokio::time::timeout(PATIENCE, result)
+    let error = tokio::time::timeout(ANSWER_TIMEOUT, result)
         .await
         .unwrap_or(Some(silent));
     error.map_or(Ok(()), |error| Err((503, error)))

@@ -24,7 +24,7 @@ use super::parameters::Call;
 use super::router::{EarlyResponse, Routes};
 
 /// Maximum time for an answer; shorter than the timeout of the tools.
-const PATIENCE: Duration = Duration::from_secs(5);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Most nodes that are asked at the same time. A gateway accepts twice as many questions.
 const ASKED_MAX: usize = 32;
 const NEEDS_FORMAT_2: &str = "name: such a channel name needs format 2; see `dunlin upgrade`";
@@ -223,8 +223,11 @@ pub(super) async fn answer(admin: &Admin, question: Question) -> Answer {
     {
         return Answer::Unavailable(NEEDS_FORMAT_2.into());
     }
-    let answer = tokio::time::timeout(PATIENCE, admin.inspector.ask(question)).await;
+    let answer = tokio::time::timeout(ANSWER_TIMEOUT, admin.inspector.ask(question)).await;
     answer.unwrap_or_else(|_| {
-        Answer::Unavailable(format!("no node answered within {} s", PATIENCE.as_secs()))
+        Answer::Unavailable(format!(
+            "no node answered within {} s",
+            ANSWER_TIMEOUT.as_secs()
+        ))
     })
 }

@@ -119,7 +119,7 @@ const CONNECTIONS_MAX: usize = 256;
 /// Pause after a failed accept, for example without free file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// Maximum time for pending requests at shutdown.
-const SHUTDOWN_PATIENCE: Duration = Duration::from_secs(1);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
 const NOT_A_NODE: &str = "this process is not a node of a cluster; use the admin address of a node, as with --admin 127.0.0.1:9611";
 
@@ -302,7 +302,7 @@ async fn accept(listener: TcpListener, routes: Router, mut shutdown: watch::Rece
     }
     drop(listener);
     let all = async { while connections.join_next().await.is_some() {} };
-    let _ = tokio::time::timeout(SHUTDOWN_PATIENCE, all).await;
+    let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, all).await;
 }
 
 /// Serves one connection. At shutdown, the pending request is completed.

@@ -43,7 +43,7 @@ use super::{Admin, journal};
 
 const PERIOD: Duration = Duration::from_secs(1);
 /// Maximum time for the list of the busiest channels. After that, the last list is sent again.
-const PATIENCE: Duration = Duration::from_millis(200);
+const BUSIEST_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// For how long a gateway counts as new.
 const NEW: Duration = Duration::from_secs(10);
@@ -371,7 +371,7 @@ impl Reporter {
             let busiest = self.admin.inspector.ask(Question::Busiest {
                 node: part.name.clone(),
             });
-            if let Ok(Answer::Busiest(busiest)) = timeout(PATIENCE, busiest).await {
+            if let Ok(Answer::Busiest(busiest)) = timeout(BUSIEST_TIMEOUT, busiest).await {
                 stats.busy = busiest.channels.into_iter().take(BUSY_MAX).collect();
             }
             self.admin.relay.send(

@@ -25,7 +25,7 @@ const PERIOD: Duration = Duration::from_secs(1);
 /// Minimum time between two states. An event does not wait for the end of the period.
 const PAUSE: Duration = Duration::from_millis(200);
 /// Maximum time for an answer about the cluster, and for the first stats.
-const PATIENCE: Duration = Duration::from_millis(800);
+const ANSWER_TIMEOUT: Duration = Duration::from_millis(800);
 /// How often to check whether the first stats are complete.
 const POLL: Duration = Duration::from_millis(20);
 /// For how long the task goes on after a request.
@@ -155,7 +155,7 @@ async fn show(admin: &Admin) {
             sleep(POLL).await;
         }
     };
-    let _ = timeout(PATIENCE, all_are_heard).await;
+    let _ = timeout(ANSWER_TIMEOUT, all_are_heard).await;
     admin.watcher.is_warm.send_replace(true);
     let mut journal = admin.journal.subscribe();
     for number in 0.. {
@@ -184,7 +184,7 @@ struct NodeAnswers {
 impl NodeAnswers {
     async fn ask(admin: &Admin) -> Self {
         let ask = async |question| {
-            let answer = timeout(PATIENCE, admin.inspector.ask(question)).await;
+            let answer = timeout(ANSWER_TIMEOUT, admin.inspector.ask(question)).await;
             answer.unwrap_or_else(|_| Answer::Unavailable("the request timed out".into()))
         };
         // A gateway records only actions.

@@ -24,7 +24,7 @@ use super::{DATABASE, Mail, row};
 
 const POLL: Duration = Duration::from_secs(2);
 /// Longest time to connect and to read the table.
-const PATIENCE: Duration = Duration::from_secs(10);
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// A first reading that takes longer is reported, because the apps are not served meanwhile.
 const SLOW: Duration = Duration::from_secs(4);
 
@@ -45,7 +45,7 @@ pub(super) async fn follow(url: SecretUrl, table: String, follower: mpsc::Sender
         } else {
             APPS_TABLE_NEVER_READ
         };
-        let mut reading = pin!(timeout(PATIENCE, read(connection.take(), &url, &table)));
+        let mut reading = pin!(timeout(READ_TIMEOUT, read(connection.take(), &url, &table)));
         let read = match timeout(SLOW, &mut reading).await {
             Ok(read) => read,
             Err(_) => {
@@ -55,7 +55,7 @@ pub(super) async fn follow(url: SecretUrl, table: String, follower: mpsc::Sender
                 reading.await
             }
         };
-        match read.unwrap_or_else(|_| Err(format!("no answer within {PATIENCE:?}"))) {
+        match read.unwrap_or_else(|_| Err(format!("no answer within {READ_TIMEOUT:?}"))) {
             Ok((open, rows)) => {
                 connection = Some(open);
                 failure = None;

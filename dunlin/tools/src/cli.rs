@@ -56,17 +56,17 @@ pub(crate) async fn wait(duration: std::time::Duration) {
     tokio::time::sleep(duration).await;
 }
 
-/// Repeats an attempt each second until it succeeds or `patience` is over. Notes the first failure.
+/// Repeats an attempt each second until it succeeds or `timeout` is over. Notes the first failure.
 fn repeat<T>(
-    patience: std::time::Duration,
+    timeout: std::time::Duration,
     mut attempt: impl FnMut() -> Result<T, Failure>,
 ) -> Result<T, Failure> {
-    let (until, mut has_noted) = (now() + patience, false);
+    let (until, mut has_noted) = (now() + timeout, false);
     loop {
         match attempt() {
             Err(failure) if now() < until => {
                 if !std::mem::replace(&mut has_noted, true) {
-                    let (seconds, why) = (patience.as_secs(), failure.error);
+                    let (seconds, why) = (timeout.as_secs(), failure.error);
                     note(format_args!("waiting for up to {seconds} s: {why:#}"));
                 }
                 runtime()?.block_on(wait(std::time::Duration::from_secs(1)));

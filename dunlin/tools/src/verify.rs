@@ -35,7 +35,7 @@ use crate::client::Server;
 use crate::open_files::check_file_limit;
 
 /// Maximum time until all clients have subscribed at the start.
-const START_PATIENCE: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time between two checks of a condition.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// Time between two removals of publications that all clients have received.
@@ -308,12 +308,12 @@ async fn attach(run: &Run) -> Result<(), Failure> {
     let began = Instant::now();
     let bar = ProgressBar::new_spinner().with_message("attach");
     while !run.ledger.borrow().all_attached() {
-        if began.elapsed() > START_PATIENCE {
+        if began.elapsed() > START_TIMEOUT {
             let why = run.counts.borrow().last_failure.clone();
             let why = why.unwrap_or_else(|| "no response to some subscriptions".into());
             return Err(Exit::Unavailable.because(format!(
                 "not all clients could subscribe within {} s: {why}",
-                START_PATIENCE.as_secs()
+                START_TIMEOUT.as_secs()
             )));
         }
         watch(run, &bar, LOOK_EVERY).await?;

@@ -29,7 +29,7 @@ use proto::time::Timestamp;
 
 /// How long a node can take to answer before the gateway asks another one. Also the minimum time
 /// between two requests to the same node.
-const PATIENCE: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// A node that has been silent for this long is not asked.
 const SILENT: Duration = Duration::from_secs(2);
 /// How often a gateway without a map logs the reason.
@@ -284,7 +284,7 @@ impl Discovery {
 
     fn tick(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
         if let Some((node, at)) = self.asked.clone()
-            && now.since(at) >= PATIENCE
+            && now.since(at) >= REQUEST_TIMEOUT
         {
             self.give_up(&node, Trouble::NoAnswer { node: node.clone() });
         }
@@ -310,7 +310,10 @@ impl Discovery {
             .nodes
             .iter()
             .filter(|(_, node)| node.has_map && now.since(node.at) < SILENT)
-            .filter(|(_, node)| node.asked_at.is_none_or(|at| now.since(at) >= PATIENCE))
+            .filter(|(_, node)| {
+                node.asked_at
+                    .is_none_or(|at| now.since(at) >= REQUEST_TIMEOUT)
+            })
             .min_by_key(|(_, node)| node.asked_at);
         if let Some((id, _)) = next {
             let id = id.clone();

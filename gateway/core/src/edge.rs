@@ -87,7 +87,7 @@ mod shared;
 mod tables;
 mod uplinks;
 
-pub use asking::PATIENCE as ASK_PATIENCE;
+pub use asking::ANSWER_TIMEOUT as ASK_TIMEOUT;
 pub use beats::BEAT;
 pub use continuity::ClusterChange;
 pub use effect::Effect;

@@ -26,10 +26,10 @@ const PACE: Duration = Duration::from_secs(1);
 
 /// After this time an awaited owner fails if no other probe has come back either. Otherwise it
 /// fails after [`DEADLINE`], like a real publish.
-const PATIENCE_ALL: Duration = Duration::from_secs(3);
+const ALL_OWNERS_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The patience before any probe has come back. Owners of a starting cluster wait for leases.
-const PATIENCE_FIRST: Duration = Duration::from_secs(10);
+/// The timeout before any probe has come back. Owners of a starting cluster wait for leases.
+const FIRST_PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The time that a gateway gets for its first evidence, and for that of a new owner.
 const SETTLE: Duration = Duration::from_secs(3);
@@ -274,7 +274,7 @@ impl Prober {
 
     fn succeed(&mut self, now: Timestamp, node: NodeId) {
         if self.returned_at.replace(now).is_none() {
-            // The longer patience of the start ends, and must not fail the other owners at once.
+            // The longer timeout of the start ends, and must not fail the other owners at once.
             self.wait_again(now);
         }
         if let Some(owner) = self.owners.get_mut(&node) {
@@ -321,13 +321,13 @@ impl Prober {
             let Some(Awaited { since, cause, .. }) = owner.awaited else {
                 continue;
             };
-            let patience = match self.returned_at {
-                None => PATIENCE_FIRST,
-                Some(returned_at) if returned_at <= since => PATIENCE_ALL,
+            let timeout = match self.returned_at {
+                None => FIRST_PROBE_TIMEOUT,
+                Some(returned_at) if returned_at <= since => ALL_OWNERS_TIMEOUT,
                 Some(_) => DEADLINE,
             };
             let known = self.record.failing.get(node);
-            if known.map_or(now.since(since) >= patience, |known| *known != cause) {
+            if known.map_or(now.since(since) >= timeout, |known| *known != cause) {
                 self.record.failing.insert(node.clone(), cause);
                 self.is_changed = true;
             }

@@ -41,7 +41,7 @@ const FAR_ABOVE: (f64, f64) = (0.1, 20.0);
 const NEAR: (f64, f64) = (0.05, 2.0);
 /// How long an imbalance is left alone, unless a gateway was added or this one is half full.
 /// Without a load balancer, clients choose their gateways on purpose.
-const PATIENCE: Duration = Duration::from_secs(120);
+const IMBALANCE_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long a gateway counts as added. Load balancers can take minutes to use it.
 const ADDED: Duration = Duration::from_secs(600);
 
@@ -336,7 +336,7 @@ impl Rebalancer {
             Balance::Even | Balance::Sheds => now,
         };
         let is_urgent = now < self.added_until || own.clients >= own.capacity / 2;
-        if is_urgent || now.since(since) >= PATIENCE {
+        if is_urgent || now.since(since) >= IMBALANCE_TIMEOUT {
             Balance::Sheds
         } else {
             Balance::Above(since)

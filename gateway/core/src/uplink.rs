@@ -402,7 +402,7 @@ impl Uplink {
                 answers.push((sent.skip(), Err(ErrorCode::UnknownOutcome)));
             }
         }
-        let patience = if self.silent_rounds < DEAD_AFTER {
+        let timeout = if self.silent_rounds < DEAD_AFTER {
             RESEND_AFTER
         } else {
             RESEND_AFTER_MAX
@@ -410,7 +410,7 @@ impl Uplink {
         let sent_at = self.sent.front().map(|sent| sent.sent_at);
         if self.resend_at.is_some_and(|at| at <= now) {
             self.resend(now, fence, request);
-        } else if sent_at.is_some_and(|at| now.since(at) >= patience) {
+        } else if sent_at.is_some_and(|at| now.since(at) >= timeout) {
             // An owner that does not answer may be overloaded or dead. It gets a
             // few requests, not the whole backlog each time.
             let count = if self.silent_rounds == 0 {

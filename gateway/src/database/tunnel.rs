@@ -18,7 +18,7 @@ use super::route::Route;
 use super::{mysql, postgres};
 
 /// Longest time to connect and negotiate. The table of apps waits longer, so it learns the cause.
-const PATIENCE: Duration = Duration::from_secs(8);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(8);
 /// The pause after `accept` has failed, as it does without free file descriptors.
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -79,7 +79,7 @@ fn is_this_process(peer: &UnixStream) -> bool {
 }
 
 async fn serve(mut driver: UnixStream, route: &Route, protocol: &Protocol) {
-    let begun = timeout(PATIENCE, async {
+    let begun = timeout(CONNECT_TIMEOUT, async {
         match protocol {
             Protocol::Postgres => postgres::begin(&mut driver, route).await,
             Protocol::MySql(password) => mysql::begin(&mut driver, route, password).await,
@@ -108,7 +108,7 @@ async fn serve(mut driver: UnixStream, route: &Route, protocol: &Protocol) {
     };
     if driver.write_all(&message).await.is_ok() {
         // If the socket closed now, sqlx could fail to write, and never read the message.
-        let _ = timeout(PATIENCE, copy(&mut driver, &mut sink())).await;
+        let _ = timeout(CONNECT_TIMEOUT, copy(&mut driver, &mut sink())).await;
     }
 }
 

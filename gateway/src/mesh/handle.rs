@@ -17,7 +17,7 @@ use tokio::time::timeout;
 
 use crate::budget::Budget;
 use crate::core::access::{Authorization, Manage};
-use crate::core::edge::{ASK_PATIENCE, Input};
+use crate::core::edge::{ASK_TIMEOUT, Input};
 use crate::core::uplink::{Accepted, Action, DEADLINE, OwnerRequest, Ticket};
 use crate::core::work::{Party, Resource, WAIT_MAX};
 use crate::core::worker::Publisher;
@@ -225,10 +225,10 @@ impl Handle {
         })
     }
 
-    /// Asks a node. Returns after [`ASK_PATIENCE`] at the latest, plus a margin.
+    /// Asks a node. Returns after [`ASK_TIMEOUT`] at the latest, plus a margin.
     pub(crate) async fn ask(&self, question: Question) -> Answer {
         let input = |ticket| Input::Ask { ticket, question };
-        let answer = self.call(ASK_PATIENCE, input, Caller::Inspector).await;
+        let answer = self.call(ASK_TIMEOUT, input, Caller::Inspector).await;
         answer.unwrap_or_else(|unanswered| {
             let why = match unanswered {
                 CallError::Full => "the gateway is overloaded; ask again later",

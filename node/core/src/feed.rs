@@ -41,7 +41,7 @@ use gaps::{Coverage, Gaps};
 /// How long an old owner waits for a claim. A new owner makes claims for twice as long.
 pub(crate) const HOLD: Duration = Duration::from_secs(5);
 /// How long a new owner waits for answers.
-const PATIENCE: Duration = Duration::from_secs(2);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Most bytes that all channels hold. The source disconnects a subscriber for which 32 MiB wait.
 const HELD_BYTES_MAX: usize = 16 * 1_024 * 1_024;
 /// How often the keys of topics are set.
@@ -298,8 +298,9 @@ impl Feed {
             }
             Input::Tick => self.tick(now),
         }
-        let is_over =
-            |claim: &Claim| claim.answers >= claim.receivers || now.since(claim.since) >= PATIENCE;
+        let is_over = |claim: &Claim| {
+            claim.answers >= claim.receivers || now.since(claim.since) >= ANSWER_TIMEOUT
+        };
         let over = self.claims.extract_if(.., |_, claim| is_over(claim));
         for name in over
             .flat_map(|(_, claim)| claim.channels)

@@ -46,12 +46,12 @@ impl Writer {
     pub(super) fn run(&mut self, queue: &Receiver<Write>) -> io::Result<()> {
         let (mut group, mut waiting) = (Vec::new(), Vec::new());
         loop {
-            let patience = if *self.is_full.borrow() {
+            let timeout = if *self.is_full.borrow() {
                 RETRY
             } else {
                 Duration::MAX
             };
-            let first = match queue.recv_timeout(patience) {
+            let first = match queue.recv_timeout(timeout) {
                 Err(RecvTimeoutError::Disconnected) => return Ok(()),
                 first => first.ok(),
             };

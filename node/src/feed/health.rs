@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use proto_bus::conditions::{self, of_nodes};
 
-use super::link::PATIENCE;
+use super::link::STALL_TIMEOUT;
 
 /// Ticks without an answer after which Redis counts as stalled. Ticks are counted instead of
 /// time, so that a pause of the node itself is not taken for a stall.
@@ -30,7 +30,7 @@ impl Health {
         if self.silent_ticks == STALLED {
             let cause = format!(
                 "its events are delayed, and the connection is kept for {} s",
-                PATIENCE.as_secs()
+                STALL_TIMEOUT.as_secs()
             );
             conditions::raise(of_nodes::REDIS_STALLED, "", cause);
         }

@@ -18,7 +18,7 @@ use super::login::log_in;
 use super::socket::{self, Socket};
 
 /// How long a stalled Redis is waited for. It delivers its messages when it continues.
-pub(super) const PATIENCE: Duration = Duration::from_secs(60);
+pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Limit for connecting and logging in. No message is lost with such a connection.
 pub(super) const OPENING: Duration = Duration::from_secs(5);
 /// Pause before a request is repeated for which Redis was too busy.
@@ -148,7 +148,7 @@ impl Link {
         count: usize,
         is_one_command: bool,
     ) -> Result<Value, Error> {
-        within(PATIENCE, async {
+        within(STALL_TIMEOUT, async {
             loop {
                 self.writer.write_all(request).await?;
                 self.writer.flush().await?;

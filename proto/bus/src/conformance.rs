@@ -12,7 +12,7 @@ use proto::subject::{Address, Subject};
 
 /// Longest wait for a message that has to arrive. Far more than needed, because the machine
 /// may be busy.
-const PATIENCE: Duration = Duration::from_secs(20);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 /// Pause before a message that a bus may drop is published again.
 const PACE: Duration = Duration::from_millis(100);
 /// Number of messages in the test of their order.
@@ -41,7 +41,7 @@ fn subject(name: &str) -> Subject {
 }
 
 async fn next(subscription: &mut Subscription) -> Bytes {
-    tokio::time::timeout(PATIENCE, subscription.next())
+    tokio::time::timeout(WAIT_TIMEOUT, subscription.next())
         .await
         .expect("the message arrives in time")
         .expect("the bus is open")
@@ -118,7 +118,7 @@ async fn a_slow_subscriber_loses_the_newest_and_is_counted(bus: &BusHandle) {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, flood)
+    tokio::time::timeout(WAIT_TIMEOUT, flood)
         .await
         .expect("the queue of a subscription is bounded, and the loss is counted");
     assert_eq!(publish_until_received(bus, &mut quick).await, "unharmed");
@@ -148,7 +148,7 @@ async fn publish_until_received(bus: &BusHandle, quick: &mut Subscription) -> By
             }
         }
     };
-    tokio::time::timeout(PATIENCE, unharmed)
+    tokio::time::timeout(WAIT_TIMEOUT, unharmed)
         .await
         .expect("a slow subscriber does not delay others")
 }

@@ -13,7 +13,7 @@ const ASK_AGAIN: Duration = Duration::from_millis(200);
 /// How often to ask for a hole while no repair arrives at all.
 const ASKS_MAX: u32 = 4;
 /// How long to ask for a hole while other repairs arrive.
-const PATIENCE: Duration = Duration::from_secs(5);
+const REPAIR_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What a batch showed about the link.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -153,7 +153,7 @@ impl Receiver {
             if hole.asks > 0 && filled_at.is_some_and(|at| at + ASK_AGAIN >= hole.due) {
                 hole.asks = 1;
             }
-            if hole.asks >= ASKS_MAX || now.since(hole.since) >= PATIENCE {
+            if hole.asks >= ASKS_MAX || now.since(hole.since) >= REPAIR_TIMEOUT {
                 due.lost.push(hole.span());
                 return false;
             }

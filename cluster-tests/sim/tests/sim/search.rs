@@ -1,7 +1,7 @@
 //! Searches all orders of events for one shard on three nodes, for the question "which copy may
 //! continue?".
 //!
-//! The agreed state, the planner, the leader's patience and the claims of a starting node are the real
+//! The agreed state, the planner, the leader's timeout and the claims of a starting node are the real
 //! code. A copy is the set of publications that it has: a durable one, and one that no log gets. Leases
 //! are left out, because they only delay a decision.
 

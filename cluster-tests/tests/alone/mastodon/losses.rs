@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use cluster_tests::client::{Pusher, metric_at};
 use cluster_tests::cluster::Cluster;
-use cluster_tests::{PATIENCE, eventually, lasts, pace};
+use cluster_tests::{WAIT_TIMEOUT, eventually, lasts, pace};
 use redis::AsyncCommands;
 use serde_json::json;
 use tokio::time::timeout;
@@ -25,7 +25,7 @@ async fn open(cluster: &Cluster, accounts: Range<usize>) -> Result<Vec<Pusher>> 
 
 async fn all_end(clients: Vec<Pusher>) -> Result<()> {
     let ending = futures_util::future::try_join_all(clients.into_iter().map(ends));
-    timeout(PATIENCE, ending)
+    timeout(WAIT_TIMEOUT, ending)
         .await
         .context("a client stays connected")??;
     Ok(())

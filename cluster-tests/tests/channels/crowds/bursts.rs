@@ -11,7 +11,7 @@ use cluster_tests::cluster::Cluster;
 use cluster_tests::memory::check_peak;
 use cluster_tests::process::Dev;
 use cluster_tests::verify::is_soak;
-use cluster_tests::{PATIENCE, pace};
+use cluster_tests::{WAIT_TIMEOUT, pace};
 use futures_util::{SinkExt, StreamExt};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -154,7 +154,7 @@ impl Target {
             let url = format!("ws://localhost/app/{KEY}?protocol=7");
             anyhow::Ok(tokio_tungstenite::client_async(url, self.connect(HTTP1).await?).await?)
         };
-        let (mut socket, _) = timeout(PATIENCE, opening).await??;
+        let (mut socket, _) = timeout(WAIT_TIMEOUT, opening).await??;
         expect(&mut socket, "connection_established").await?;
         let subscribe = json!({ "event": "pusher:subscribe", "data": { "channel": "room" } });
         socket.send(subscribe.to_string().into()).await?;
@@ -191,7 +191,7 @@ impl Target {
 
 async fn expect(socket: &mut WebSocketStream<Box<dyn Socket>>, text: &str) -> Result<()> {
     let mut messages = socket.skip_while(|it| ready(it.as_ref().is_ok_and(Message::is_ping)));
-    let next = timeout(PATIENCE, messages.next()).await;
+    let next = timeout(WAIT_TIMEOUT, messages.next()).await;
     let message = (next.with_context(|| format!("no {text}"))?).context("it has ended")??;
     ensure!(message.to_text()?.contains(text), "{text}: {message:?}");
     Ok(())

@@ -100,7 +100,7 @@ async fn streams_outlive_postgresql_and_redis_and_close_cleanly_at_a_stop() -> R
     let mut stream = TcpStream::connect(&server.clients).await?;
     let request = "GET /api/v1/streaming/user?access_token=bench-4 HTTP/1.1\r\nhost: x\r\n\r\n";
     stream.write_all(request.as_bytes()).await?;
-    timeout(cluster_tests::PATIENCE, stream.peek(&mut [0])).await??;
+    timeout(cluster_tests::WAIT_TIMEOUT, stream.peek(&mut [0])).await??;
     assert!(server.terminate().await?.success());
     assert_eq!(home.closed().await?, 1001);
     let mut response = String::new();
@@ -124,7 +124,7 @@ async fn a_burst_for_a_reader_that_has_stopped_ends_only_that_reader() -> Result
     let mut rails = redis::Client::open(&*it.redis.url)?
         .get_multiplexed_async_connection()
         .await?;
-    rails.set_response_timeout(cluster_tests::PATIENCE);
+    rails.set_response_timeout(cluster_tests::WAIT_TIMEOUT);
     let large = format!(
         r#"{{"event":"update","payload":"{}"}}"#,
         "x".repeat(100_000)

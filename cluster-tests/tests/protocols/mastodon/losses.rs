@@ -7,7 +7,7 @@ use anyhow::{Context, Result, bail};
 use cluster_tests::client::{Pusher, metric};
 use cluster_tests::process::Dev;
 use cluster_tests::verify::times;
-use cluster_tests::{PATIENCE, lasts, pace};
+use cluster_tests::{WAIT_TIMEOUT, lasts, pace};
 use futures_util::StreamExt;
 use redis::AsyncCommands;
 use redis::aio::MultiplexedConnection;
@@ -28,7 +28,7 @@ pub(crate) async fn rails(instance: &Instance) -> Result<MultiplexedConnection> 
     let mut rails = redis::Client::open(&*instance.redis.url)?
         .get_multiplexed_async_connection()
         .await?;
-    rails.set_response_timeout(PATIENCE);
+    rails.set_response_timeout(WAIT_TIMEOUT);
     Ok(rails)
 }
 

@@ -159,11 +159,11 @@ async fn a_drain_ends_each_connection_in_order() -> Result<()> {
     let mut events = certificate.encrypt(socket, &TLS13).await?;
     let request = format!("GET /app/{KEY}/sse?channel=news HTTP/1.1\r\nhost: localhost\r\n\r\n");
     events.write_all(request.as_bytes()).await?;
-    timeout(PATIENCE, events.read_u8()).await??;
+    timeout(WAIT_TIMEOUT, events.read_u8()).await??;
     // Reading to the end fails without `close_notify`.
     let closed = clients.into_iter().map(async |mut client| {
         let mut code = None;
-        while let Some(message) = timeout(PATIENCE, client.next()).await? {
+        while let Some(message) = timeout(WAIT_TIMEOUT, client.next()).await? {
             if let Message::Close(Some(close)) = message? {
                 code = Some(u16::from(close.code));
             }

@@ -55,10 +55,10 @@ impl Records {
     /// The plaintext of the next record. `None`: it was `close_notify`.
     async fn next(&mut self) -> Result<Option<String>> {
         let mut record = vec![0; 5];
-        timeout(PATIENCE, self.socket.read_exact(&mut record)).await??;
+        timeout(WAIT_TIMEOUT, self.socket.read_exact(&mut record)).await??;
         let length = u16::from_be_bytes([record[3], record[4]]);
         record.resize(5 + usize::from(length), 0);
-        timeout(PATIENCE, self.socket.read_exact(&mut record[5..])).await??;
+        timeout(WAIT_TIMEOUT, self.socket.read_exact(&mut record[5..])).await??;
         let mut rest = &record[..];
         while !rest.is_empty() {
             self.tls.read_tls(&mut rest)?;

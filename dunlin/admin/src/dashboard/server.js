@@ -5,7 +5,7 @@ export const base = location.origin + location.pathname.replace(/\/$/, "");
 /** One proxy can serve several clusters, and each has its own token. */
 const TOKEN = `dunlin-token${base.slice(location.origin.length)}`;
 /** Maximum time for a request, in milliseconds. */
-const PATIENCE_MS = 12_000;
+const TIMEOUT_MS = 12_000;
 
 /** The viewer and the process, from `/admin/whoami` and `/admin/status`. */
 export const session = { name: "", scopes: [""], tokens: false, mode: "", cluster: "", version: "" };
@@ -70,7 +70,7 @@ export async function request(path, options) {
 
 /** GET, or POST if there is a body. @param {string} path @param {object} [body] */
 export async function json(path, body) {
-  const signal = AbortSignal.timeout(PATIENCE_MS);
+  const signal = AbortSignal.timeout(TIMEOUT_MS);
   return (await request(path, body ? { signal, method: "POST", body: JSON.stringify(body) } : { signal })).json();
 }
 

@@ -11,7 +11,7 @@ use super::subscribers::{DeliveryTotals, OpeningTotals};
 use crate::client::Server;
 
 /// Maximum wait for deliveries after the last publication.
-const PATIENCE: Duration = Duration::from_secs(10);
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time between two reads of the delivery count.
 const ASK_EVERY: Duration = Duration::from_millis(50);
 
@@ -139,19 +139,19 @@ impl Crowd {
         Ok(serde_json::from_str(&self.ask("open")?)?)
     }
 
-    /// Waits until all expected messages have arrived, or for [`PATIENCE`].
+    /// Waits until all expected messages have arrived, or for [`DELIVERY_TIMEOUT`].
     pub(super) fn wait_for(&mut self, expected: u64) -> anyhow::Result<DeliveryTotals> {
         wait_for_count(expected, || self.count())?;
         self.received()
     }
 }
 
-/// Waits until `count` reaches `expected`, or for [`PATIENCE`].
+/// Waits until `count` reaches `expected`, or for [`DELIVERY_TIMEOUT`].
 pub(super) fn wait_for_count(
     expected: u64,
     mut count: impl FnMut() -> anyhow::Result<u64>,
 ) -> anyhow::Result<()> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + DELIVERY_TIMEOUT;
     while count()? < expected && Instant::now() < deadline {
         std::thread::sleep(ASK_EVERY);
     }

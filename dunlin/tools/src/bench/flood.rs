@@ -25,7 +25,7 @@ const LANES: usize = 8;
 /// Time between two reads of the delivery count.
 const ASK_EVERY: Duration = Duration::from_millis(2);
 /// Maximum time without a new delivery.
-const PATIENCE: Duration = Duration::from_secs(10);
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Options {
@@ -185,7 +185,7 @@ fn watch(
         if count > before || !waits {
             last_delivery = Instant::now();
         }
-        if published.enough.load(Ordering::Relaxed) || last_delivery.elapsed() > PATIENCE {
+        if published.enough.load(Ordering::Relaxed) || last_delivery.elapsed() > STALL_TIMEOUT {
             return Ok(());
         }
         if sampled.elapsed() >= Duration::from_millis(100) {

@@ -40,7 +40,7 @@ mod report;
 use report::Report;
 
 /// Maximum time to find a node on the bus.
-const PATIENCE: Duration = Duration::from_secs(20);
+const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum number of channels in one request.
 const BATCH_MAX: i64 = 100;
 
@@ -127,10 +127,10 @@ async fn over_bus(
 ) -> anyhow::Result<Report> {
     let (stop, shutdown) = watch::channel(false);
     let joining = join(name, bus, connected, shutdown);
-    let publisher = tokio::time::timeout(PATIENCE, joining)
+    let publisher = tokio::time::timeout(DISCOVERY_TIMEOUT, joining)
         .await
         .map_err(|_| {
-            let (secs, cluster) = (PATIENCE.as_secs(), &bus.cluster);
+            let (secs, cluster) = (DISCOVERY_TIMEOUT.as_secs(), &bus.cluster);
             anyhow!("found no node of cluster {cluster} on the bus at {} within {secs} s; is the name of the cluster correct?", bus.bus)
         })??;
     let publisher = Rc::new(publisher);

@@ -28,7 +28,7 @@ use crate::terminal::one_line;
 /// The viewers of one process, which must be allowed to open a file for each.
 const VIEWERS_PER_PROCESS: u32 = 10_000;
 /// Longest wait for an accepted message, and at the end for all viewers and for the right count.
-const PATIENCE: Duration = Duration::from_secs(20);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(20);
 const RETRY_AFTER: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Clone, Args)]
@@ -106,7 +106,7 @@ async fn measure(options: &Options, setup: &Setup, secret: &str) -> anyhow::Resu
     let usage = before.zip(setup.usage()?);
 
     let (viewers, last) = (u64::from(options.viewers), backend.messages);
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + SETTLE_TIMEOUT;
     let (totals, counted) = loop {
         let (totals, counted) = (totals(&mut audiences)?, backend.count().await);
         let is_right = totals.having(last) == viewers && counted.as_ref().ok() == Some(&viewers);
@@ -190,7 +190,7 @@ struct Backend<'a> {
 impl Backend<'_> {
     /// Repeats the next message until it is accepted, so viewers may get it twice.
     async fn publish(&mut self) -> anyhow::Result<()> {
-        let (data, deadline) = (message(self.messages + 1), Instant::now() + PATIENCE);
+        let (data, deadline) = (message(self.messages + 1), Instant::now() + SETTLE_TIMEOUT);
         loop {
             let publishing = self.publisher.publish(self.setup, self.channel, &data);
             let why = match publishing.await {

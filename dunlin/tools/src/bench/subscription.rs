@@ -30,7 +30,7 @@ use super::handshake::Handshake;
 use crate::client::{CONNECT_TIMEOUT, PermanentError, Server, Stream, problem};
 
 /// Maximum time for one client to subscribe.
-pub(super) const PATIENCE: Duration = Duration::from_secs(20);
+pub(super) const SUBSCRIBE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Receive buffer of a stalled subscriber, in bytes.
 const STALLED_RECEIVE_BUFFER: u32 = 4_096;
 /// Maximum size of the response to an upgrade.
@@ -93,8 +93,8 @@ impl Opener<'_> {
                 );
             }
         };
-        let seconds = PATIENCE.as_secs();
-        tokio::time::timeout(PATIENCE, opening)
+        let seconds = SUBSCRIBE_TIMEOUT.as_secs();
+        tokio::time::timeout(SUBSCRIBE_TIMEOUT, opening)
             .await
             .map_err(|_| anyhow!("no confirmation of a subscription, or too little of its history, within {seconds} s"))?
     }

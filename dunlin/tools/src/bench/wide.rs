@@ -39,7 +39,7 @@ use crate::open_files::check_file_limit;
 /// How often time passes for a gateway.
 const TICK: Duration = Duration::from_millis(20);
 /// Longest time until all gateways are ready.
-const PATIENCE: Duration = Duration::from_secs(30);
+const READY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time for the gateways to begin to read the shared link.
 const SETTLE: Duration = Duration::from_secs(3);
 
@@ -171,14 +171,14 @@ async fn measure(
         running.spawn_local(gateway.run(reads));
     }
     let measured = async {
-        let deadline = now_ns() + PATIENCE.as_nanos() as u64;
+        let deadline = now_ns() + READY_TIMEOUT.as_nanos() as u64;
         while arrived.ready.get() < options.gateways {
             ensure!(
                 now_ns() < deadline,
                 "only {} of {} gateways could join a channel within {} s; is the name of the cluster correct?",
                 arrived.ready.get(),
                 options.gateways,
-                PATIENCE.as_secs()
+                READY_TIMEOUT.as_secs()
             );
             tokio::select! {
                 Some(ended) = running.join_next() => ended??,

@@ -135,10 +135,10 @@ pub fn run(options: &Options) -> Result<(), Failure> {
 
 impl AdminTarget {
     /// Drains a node, and waits until it owns no shards.
-    fn drain(&self, name: &NodeId, patience: Duration) -> Result<String, Failure> {
+    fn drain(&self, name: &NodeId, timeout: Duration) -> Result<String, Failure> {
         let text = self.change(Url::of(&routes::DRAIN_NODE).with("name", name).as_str())?;
         let runtime = super::runtime()?;
-        let until = super::now() + patience;
+        let until = super::now() + timeout;
         loop {
             let nodes: Nodes = self.parse_answer(&self.read(routes::INSPECT_NODES.path())?)?;
             let left = nodes.nodes.iter().find(|node| node.name == name.as_str());
@@ -151,7 +151,7 @@ impl AdminTarget {
             if self.json {
                 return Ok(format!("{}\n", json(text.trim_end())));
             }
-            if left > 0 && !patience.is_zero() {
+            if left > 0 && !timeout.is_zero() {
                 return Err(Exit::Unavailable.because(format!(
                     "node {name} is draining and still owns {left} shards. Is there another node that can take them? \
                      `dunlin nodes list` shows the progress"

@@ -173,8 +173,8 @@ impl<'a> Publisher<'a> {
                 NextStep::GiveUp(why) => return Err(gave_up(&name, &line, &why)),
                 NextStep::Again(why) => why,
             };
-            let patience = if line.sent { REPEAT_FOR } else { CONNECT_FOR };
-            if now().since(began) >= patience || (line.unknown && line.key.is_none()) {
+            let timeout = if line.sent { REPEAT_FOR } else { CONNECT_FOR };
+            if now().since(began) >= timeout || (line.unknown && line.key.is_none()) {
                 return Err(gave_up(&name, &line, &why));
             }
             tries += 1;

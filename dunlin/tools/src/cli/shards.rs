@@ -145,9 +145,9 @@ impl AdminTarget {
         let url = Url::of(route).with("number", &number).with("node", node);
         let text = self.change(url.as_str())?;
         let moves: Moves = self.parse_answer(&text)?;
-        let patience = Duration::from_secs(wait.wait_s);
-        let is_there = self.waits_for(number, node, patience)?;
-        if !is_there && !patience.is_zero() {
+        let timeout = Duration::from_secs(wait.wait_s);
+        let is_there = self.waits_for(number, node, timeout)?;
+        if !is_there && !timeout.is_zero() {
             return Err(Exit::Unavailable.because(format!(
                 "shard {number} is not at node {node} yet. It moves when every shard has its standby; \
                  `dunlin shards list` shows its next owner"
@@ -172,9 +172,9 @@ impl AdminTarget {
     }
 
     /// Whether a node owns a shard within this time.
-    fn waits_for(&self, number: u16, node: &NodeId, patience: Duration) -> Result<bool, Failure> {
+    fn waits_for(&self, number: u16, node: &NodeId, timeout: Duration) -> Result<bool, Failure> {
         let runtime = super::runtime()?;
-        let until = super::now() + patience;
+        let until = super::now() + timeout;
         loop {
             // While the shard moves, there may be no answer.
             let text = self.read(

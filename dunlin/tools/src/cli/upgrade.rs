@@ -29,8 +29,8 @@ pub struct Options {
 }
 
 pub fn run(options: &Options) -> Result<(), Failure> {
-    let patience = Duration::from_secs(options.wait_s.unwrap_or_default());
-    super::repeat(patience, || attempt(options))
+    let timeout = Duration::from_secs(options.wait_s.unwrap_or_default());
+    super::repeat(timeout, || attempt(options))
 }
 
 fn attempt(options: &Options) -> Result<(), Failure> {

@@ -15,7 +15,7 @@ use super::owners::Owners;
 use crate::uplink::Ticket;
 
 /// How long a node may take to answer.
-pub const PATIENCE: Duration = Duration::from_secs(2);
+pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Unanswered questions at most. Beyond this, questions are refused.
 const PENDING_MAX: usize = 64;
 
@@ -54,7 +54,7 @@ impl Inspections {
         let inspection = Inspection {
             node,
             question,
-            deadline: now + PATIENCE,
+            deadline: now + ANSWER_TIMEOUT,
             is_redirected: false,
         };
         let request = inspection.request(ticket);

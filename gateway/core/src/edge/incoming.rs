@@ -17,7 +17,7 @@ const WAITING_MAX: usize = 65_536;
 /// How long a channel waits for repairs.
 const WAIT: Duration = Duration::from_secs(5);
 /// How long a channel waits for the other link, if nothing is known to be missing.
-const PATIENCE: Duration = Duration::from_millis(20);
+const OTHER_LINK_TIMEOUT: Duration = Duration::from_millis(20);
 
 /// The place of an entry on a link.
 #[derive(Debug, Clone, Copy)]
@@ -103,15 +103,15 @@ impl Incoming {
         }
         let direct = self.direct.lowest_missing().unwrap_or(u64::MAX);
         let shared = self.shared.lowest_missing().unwrap_or(u64::MAX);
-        let patience = if self.shared.is_on() {
-            PATIENCE
+        let timeout = if self.shared.is_on() {
+            OTHER_LINK_TIMEOUT
         } else {
             Duration::ZERO
         };
         let is_over = |waiting: &mut Waiting| {
             let waited = now.since(waiting.since);
             let is_repaired = waiting.direct <= direct && waiting.shared <= shared;
-            (is_repaired && waited >= patience) || waited >= WAIT
+            (is_repaired && waited >= timeout) || waited >= WAIT
         };
         self.waiting
             .extract_if(.., |_, waiting| is_over(waiting))

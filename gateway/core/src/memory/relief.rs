@@ -6,7 +6,7 @@ use std::time::Duration;
 use proto::time::Timestamp;
 
 /// For so long, small connections wait for bytes that go by themselves. Large inputs wait meanwhile.
-const PATIENCE: Duration = Duration::from_secs(5);
+const RELIEF_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// So much input is read although the budget is exceeded.
 const LITTLE_BYTES: usize = 512;
@@ -100,7 +100,7 @@ impl Pressure {
         connections: usize,
         lasted: Duration,
     ) -> Vec<Holder<K>> {
-        let least = match lasted < PATIENCE {
+        let least = match lasted < RELIEF_TIMEOUT {
             true => least_victim(self.bytes.min(self.bytes_max), connections),
             false => 0,
         };
@@ -162,7 +162,7 @@ mod tests {
     fn small_connections_are_not_closed_at_once_for_bytes_that_they_do_not_hold() {
         assert_eq!(closed(&[4, 4, 4, 4], 900, Duration::ZERO), [0; 0]);
         assert_eq!(closed(&[4, 200, 4, 4], 900, Duration::ZERO), [200]);
-        assert_eq!(closed(&[40, 40, 40, 40], 650, PATIENCE), [40; 3]);
+        assert_eq!(closed(&[40, 40, 40, 40], 650, RELIEF_TIMEOUT), [40; 3]);
     }
 
     #[test]

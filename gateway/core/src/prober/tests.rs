@@ -195,7 +195,7 @@ fn owners_that_send_no_echo_give_evidence_by_their_answer() {
 }
 
 #[test]
-fn a_start_has_more_patience_but_no_evidence() {
+fn a_start_has_more_timeout_but_no_evidence() {
     let mut bench = Bench::new(0, 1, 1);
     bench.faults.insert(node(0), None);
     bench.pass(9_000);

@@ -440,8 +440,9 @@ impl Activity {
     /// The time until a stream must release its head, even without its channels: proxies and
     /// browsers give up on a response that does not begin. `None`: the head is not held.
     pub fn until_head(&self) -> Option<Duration> {
-        const PATIENCE: Duration = Duration::from_secs(5);
-        self.is_held.then(|| self.until(self.opened_at, PATIENCE))
+        const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
+        self.is_held
+            .then(|| self.until(self.opened_at, HEAD_TIMEOUT))
     }
 }
 

@@ -22,7 +22,7 @@ pub const REFRESH: Duration = Duration::from_secs(5 * 60);
 /// How long a set is used while no later one can be fetched.
 pub const AGE_MAX: Duration = Duration::from_secs(24 * 3_600);
 /// How long a token with an unknown key waits for a later set: a pause, and a fetch.
-pub const PATIENCE: Duration = Duration::from_secs(15);
+pub const KEY_TIMEOUT: Duration = Duration::from_secs(15);
 
 const KEYS_MAX: usize = 64;
 

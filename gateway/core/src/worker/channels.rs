@@ -312,7 +312,7 @@ impl Channels {
         let mut subscribers = channel.flat_map(|channel| self.hub.connections_in(channel));
         match cause {
             // Clients that reconnected would only queue up again.
-            Delay::Allowance => subscribers.for_each(|index| clients.renew_patience(index)),
+            Delay::Allowance => subscribers.for_each(|index| clients.renew_timeout(index)),
             Delay::Memory if subscribers.any(|index| clients.is_signed(index)) => {
                 self.signed.insert(key.clone());
             }
@@ -362,7 +362,7 @@ impl Channels {
         missed: Option<Result<&[Arc<Broadcast>], Gap>>,
     ) -> usize {
         self.observe_start(clients, index, key, position);
-        clients.renew_patience(index);
+        clients.renew_timeout(index);
         let channel = &key.channel;
         let Beginning { request, past } = self.beginnings.take(index, channel);
         let acknowledgement = Acknowledgement {

@@ -344,7 +344,7 @@ impl<S: io::Write> Clients<S> {
     }
 
     /// The subscriptions of this client make progress, so the time for them begins again.
-    pub(super) fn renew_patience(&mut self, index: ConnectionIndex) {
+    pub(super) fn renew_timeout(&mut self, index: ConnectionIndex) {
         let now = self.now;
         if let Some(since) = self
             .open_mut(index)

@@ -15,11 +15,11 @@ use crate::wheel::{Second, Wheel};
 use crate::workers::ConnectionIndex;
 
 /// How long a client may take to read the reason for its end.
-const CLOSE_PATIENCE: Duration = Duration::from_secs(3);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long a subscription may wait for the channel's owner. Clients do not repeat a
 /// subscription that is not acknowledged, but they reconnect.
-const PENDING_PATIENCE: Duration = Duration::from_secs(15);
+const PENDING_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How often the age of waiting data is measured.
 const SLOW_CHECK: Duration = Duration::from_secs(1);
@@ -70,9 +70,9 @@ impl Timers {
         let Some(client) = clients.get(index) else {
             return;
         };
-        let until = |since: Timestamp, patience: Duration| (since + patience).since(clients.now);
+        let until = |since: Timestamp, timeout: Duration| (since + timeout).since(clients.now);
         let after = match &client.stage {
-            Stage::Closing { since } => Some(until(*since, CLOSE_PATIENCE)),
+            Stage::Closing { since } => Some(until(*since, CLOSE_TIMEOUT)),
             Stage::Open(open) => {
                 let is_waiting = !client.output.is_withheld() && !client.output.outbox.is_empty();
                 let goes_on_at = open
@@ -82,7 +82,7 @@ impl Timers {
                 let timers = [
                     clients.session_due(index),
                     open.pending_since
-                        .map(|since| until(since, PENDING_PATIENCE)),
+                        .map(|since| until(since, PENDING_TIMEOUT)),
                     is_waiting.then_some(SLOW_CHECK),
                     goes_on_at.map(|at| at.since(clients.now)),
                 ];
@@ -124,7 +124,7 @@ fn check<S: io::Write>(clients: &mut Clients<S>, hub: &Hub, index: ConnectionInd
     };
     client.output.outbox.shrink();
     if let Stage::Closing { since } = client.stage {
-        if now.since(since) >= CLOSE_PATIENCE {
+        if now.since(since) >= CLOSE_TIMEOUT {
             clients.lose(index);
         }
         return;
@@ -160,7 +160,7 @@ fn check_pending<S: io::Write>(clients: &mut Clients<S>, hub: &Hub, index: Conne
     open.pending_since = open.pending_since.filter(|_| hub.is_pending(index));
     if open
         .pending_since
-        .is_some_and(|since| now.since(since) >= PENDING_PATIENCE)
+        .is_some_and(|since| now.since(since) >= PENDING_TIMEOUT)
     {
         open.pending_since = Some(now);
         let is_stream = open.session.profile().transport == Transport::Stream;
@@ -172,7 +172,7 @@ fn check_pending<S: io::Write>(clients: &mut Clients<S>, hub: &Hub, index: Conne
         if is_stream {
             return;
         }
-        let seconds = PENDING_PATIENCE.as_secs();
+        let seconds = PENDING_TIMEOUT.as_secs();
         let message = format!(
             "a subscription was not acknowledged within {seconds} s, because the owner of the channel cannot be reached; connect again"
         );

@@ -20,10 +20,10 @@ const LEADER_SILENCE: Duration = Duration::from_millis(400);
 /// How long the news counts that a voter is alive and has not answered yet.
 const BUSY_LASTS: Duration = Duration::from_millis(300);
 /// Longest wait of the first attempt for other voters, in addition to the time for syncs.
-const PATIENCE: Duration = Duration::from_secs(1);
+const VOTERS_TIMEOUT: Duration = Duration::from_secs(1);
 /// A round trip up to this holds no election back.
 const NEAR: Duration = Duration::from_millis(100);
-/// How often the patience doubles.
+/// How often the timeout doubles.
 const DOUBLINGS_MAX: u32 = 3;
 
 /// What a voter knows about the leader and about its own attempts to be elected.
@@ -84,11 +84,11 @@ impl Elections {
     pub fn may_start(&self, now: Timestamp, disk: &SyncTimes, round_trip: Duration) -> bool {
         let far = 3 * round_trip.saturating_sub(NEAR);
         let is_within = |at: Option<Timestamp>, time| at.is_some_and(|at| now.since(at) < time);
-        let patience = PATIENCE * (1 << self.failed_waits) + disk.allowance(now, 3);
+        let timeout = VOTERS_TIMEOUT * (1 << self.failed_waits) + disk.allowance(now, 3);
         let waits_for_voter = self.attempt.is_some_and(|attempt| {
             let has_reason =
                 attempt.has_shorter_log || is_within(attempt.voter_busy_at, BUSY_LASTS);
-            now.since(attempt.began) < if has_reason { patience + far } else { far }
+            now.since(attempt.began) < if has_reason { timeout + far } else { far }
         });
         // The timeout of Raft runs on during a write, and the other nodes have to write too.
         let has_written = disk.has_written_within(now, 2);

@@ -12,7 +12,7 @@ use crate::serving::pairs::Ack;
 
 /// If no sync is completed for this long, or for twice the duration of the last one, the standby
 /// reports its copies as lost, and owners go on without it.
-const PATIENCE_MIN: Duration = Duration::from_secs(2);
+const SYNC_TIMEOUT_MIN: Duration = Duration::from_secs(2);
 
 /// After this time, a sync that an owner has asked for is reported as failed.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(5);
@@ -114,12 +114,12 @@ impl Confirmations {
         let late =
             (self.reports).partition_point(|(_, since, _)| now.since(*since) >= SYNC_TIMEOUT);
         let mut acks = Vec::from_iter(self.report(late, false));
-        let patience = PATIENCE_MIN.max(2 * last.duration);
+        let timeout = SYNC_TIMEOUT_MIN.max(2 * last.duration);
         let waited = |since: Timestamp| now.since(since.max(last.ended_at));
         if self
             .held
             .front()
-            .is_none_or(|(_, since, _)| waited(*since) < patience)
+            .is_none_or(|(_, since, _)| waited(*since) < timeout)
         {
             return acks;
         }

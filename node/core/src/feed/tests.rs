@@ -174,7 +174,7 @@ fn a_dead_owner_is_not_awaited_and_a_silent_one_not_for_long() {
     let (mut new, _) = claiming(demand("1"));
     let mut fed = run(&mut new, [Input::Claimed(2)]);
     assert_eq!(fed, []);
-    new.handle(NOW + PATIENCE, Input::Tick, &mut fed);
+    new.handle(NOW + ANSWER_TIMEOUT, Input::Tick, &mut fed);
     assert_eq!(numbers(fed), "|34");
 }
 

@@ -23,7 +23,7 @@ const OWNER_WARM_UP: Duration = Duration::from_millis(500);
 
 /// The least and the most time for which a new owner waits for the interest of all gateways.
 const INTEREST_WARM_UP: Duration = Duration::from_secs(2);
-const INTEREST_PATIENCE: Duration = Duration::from_secs(20);
+const INTEREST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The live gateways, as the owner of a shard sees them.
 #[derive(Debug, Default)]
@@ -94,7 +94,7 @@ impl Census {
             if self.awaited == 0 {
                 INTEREST_WARM_UP
             } else {
-                INTEREST_PATIENCE
+                INTEREST_TIMEOUT
             },
         )
     }

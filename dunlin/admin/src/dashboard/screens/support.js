@@ -6,17 +6,17 @@ import { redraw, request, session } from "../server.js";
 
 const FILE = "dunlin-support.tar.gz";
 /** Maximum time to fetch the archive, and to save it. */
-const PATIENCE_MS = 60_000;
+const TIMEOUT_MS = 60_000;
 
 /** @type {{ isWaiting?: boolean, bytes?: number, missing?: number, error?: string }} */
 let latest = {};
 
 async function save() {
-  const response = await request("/admin/support-bundle", { signal: AbortSignal.timeout(PATIENCE_MS) });
+  const response = await request("/admin/support-bundle", { signal: AbortSignal.timeout(TIMEOUT_MS) });
   const archive = await response.blob();
   const href = URL.createObjectURL(archive);
   /** @type {HTMLElement} */ (h("a", { href, download: FILE })).click();
-  setTimeout(() => URL.revokeObjectURL(href), PATIENCE_MS);
+  setTimeout(() => URL.revokeObjectURL(href), TIMEOUT_MS);
   return { bytes: archive.size, missing: Number(response.headers.get("x-dunlin-unanswered")) };
 }
 

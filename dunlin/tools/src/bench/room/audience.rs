@@ -25,7 +25,7 @@ use super::viewer::{Totals, Viewer};
 use crate::bench::dialect::Dialect;
 use crate::bench::frames::{Frames, Inflater};
 use crate::bench::subscribers::source;
-use crate::bench::subscription::{Opener, PATIENCE, framed, send};
+use crate::bench::subscription::{Opener, SUBSCRIBE_TIMEOUT, framed, send};
 use crate::client::{Server, Stream, is_permanent};
 use crate::open_files::check_file_limit;
 use crate::random::Random;
@@ -193,7 +193,7 @@ impl Audience {
 
     /// The life of one connection.
     async fn connect(&self, client: &mut Client<'_>) -> anyhow::Result<Infallible> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + SUBSCRIBE_TIMEOUT;
         let opened = timeout_at(deadline, Box::pin(self.open(client.number))).await;
         let (mut stream, mut frames) = opened.context("no answer to the handshake")??;
         let secret = Secret::new(&self.plan.secret);

@@ -107,8 +107,8 @@ impl Check {
         }
         self.address(0)?;
         let runtime = crate::cli::runtime()?;
-        let patience = Duration::from_secs(self.wait_s);
-        print(&crate::cli::repeat(patience, || {
+        let timeout = Duration::from_secs(self.wait_s);
+        print(&crate::cli::repeat(timeout, || {
             runtime.block_on(self.check())
         })?)
     }

@@ -619,7 +619,7 @@ impl Centrifuge {
                 .take_if(|until| *until <= heard_at + settings.pong_timeout);
         }
         if self.pong_until.is_some_and(|until| until <= now) {
-            let patience = if self.is_waiting() || context.has_held_input {
+            let timeout = if self.is_waiting() || context.has_held_input {
                 // The pong may be among the commands that wait.
                 Duration::from_secs(1)
             } else if context.may_be_reading() {
@@ -627,7 +627,7 @@ impl Centrifuge {
             } else {
                 return Err(disconnect::NO_PONG.into());
             };
-            self.pong_until = Some(now + patience);
+            self.pong_until = Some(now + timeout);
         }
         if now < self.ping_at {
             return Ok(());

@@ -34,7 +34,7 @@ use crate::work::NO_KEPT_BYTES;
 
 /// How long a subscription waits for the owner of its channel. SDKs reconnect after 5 s, and a timer
 /// can be a second late.
-const PATIENCE: Duration = Duration::from_millis(3_500);
+const SUBSCRIBE_TIMEOUT: Duration = Duration::from_millis(3_500);
 
 const NO_WILDCARDS: &str = "a subscription has * in its name, which is no wildcard: it receives only what is published to exactly that name; subscribe to each channel";
 const NO_JOINS: &str = "only channels with the prefix presence- have joins and leaves";
@@ -340,7 +340,7 @@ impl Centrifuge {
         };
         (pending.is_member, pending.authorization) = (is_member, Some(authorization.clone()));
         subscription.basis = Some(rights.basis);
-        pending.deadline = Some(context.now + PATIENCE);
+        pending.deadline = Some(context.now + SUBSCRIBE_TIMEOUT);
         if locates {
             pending.stage = Stage::Locating;
             let then = Continuation::Locate(channel.clone(), subscription.number);

@@ -16,7 +16,7 @@ use crate::workers::ConnectionIndex;
 /// A frame that has begun is kept for the client, unless it is larger than this.
 const TORN_BYTES_MAX: usize = 64 * 1_024;
 /// How long a client has for the reason of its end while the budget is exceeded.
-const CLOSE_PATIENCE_MIN: Duration = Duration::from_millis(100);
+const CLOSE_TIMEOUT_MIN: Duration = Duration::from_millis(100);
 
 /// The bytes of the clients, without outboxes and subscriptions. They are not in the table of clients,
 /// because a delivery does not read them.
@@ -105,7 +105,7 @@ impl<S: io::Write> Clients<S> {
     /// Drops the clients that were closed a moment ago, and are still here.
     pub(in crate::worker) fn drop_closed(&mut self) {
         let late = self.table.iter().filter(|(_, client)| {
-            matches!(client.stage, Stage::Closing { since } if self.now.since(since) >= CLOSE_PATIENCE_MIN)
+            matches!(client.stage, Stage::Closing { since } if self.now.since(since) >= CLOSE_TIMEOUT_MIN)
         });
         for index in Vec::from_iter(late.map(|(index, _)| ConnectionIndex(index as u32))) {
             self.lose(index);

@@ -76,7 +76,7 @@ pub enum StallCause {
 
 impl StallCause {
     /// How long it must last.
-    fn patience(self) -> Duration {
+    fn timeout(self) -> Duration {
         Duration::from_secs(match self {
             Self::Failures => 0,
             Self::Pairs => 1,
@@ -144,7 +144,7 @@ impl Record {
 
     fn lasting_trouble(&self) -> Option<StallCause> {
         self.trouble
-            .filter(|trouble| self.has_lasted(trouble.patience()))
+            .filter(|trouble| self.has_lasted(trouble.timeout()))
     }
 
     /// Returns whether a harmful lapse has ended.

@@ -91,7 +91,7 @@ impl Outages {
     pub fn awaited(
         &mut self,
         now: Timestamp,
-        patience: WaitLimits,
+        timeout: WaitLimits,
         cluster: &Cluster,
         seen: NodeObservations<'_>,
     ) -> AwaitedNodes {
@@ -117,20 +117,20 @@ impl Outages {
         let copies: BTreeSet<&NodeRef> = copies.collect();
         let since = |node: &NodeRef| (node.clone(), self.since.get(node).copied().unwrap_or(now));
         self.since = copies.into_iter().filter(may_claim).map(since).collect();
-        let within = |patience| {
+        let within = |timeout| {
             let recent = self
                 .since
                 .iter()
-                .filter(move |(_, since)| now.since(**since) < patience);
+                .filter(move |(_, since)| now.since(**since) < timeout);
             recent.map(|(node, _)| node.clone())
         };
         AwaitedNodes {
-            stopped: within(patience.stopped).filter(has_stopped).collect(),
-            just_stopped: within(patience.stopped.min(TOGETHER))
+            stopped: within(timeout.stopped).filter(has_stopped).collect(),
+            just_stopped: within(timeout.stopped.min(TOGETHER))
                 .filter(has_stopped)
                 .collect(),
-            crashed: within(patience.crashed)
-                .chain(within(patience.unheard).filter(|node| !is_heard(node)))
+            crashed: within(timeout.crashed)
+                .chain(within(timeout.unheard).filter(|node| !is_heard(node)))
                 .collect(),
         }
     }
