@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use admin_core::console::differences::{Digests, causes, without_app};
-use admin_core::status::seen::leads;
+use admin_core::status::cluster_view::leads;
 use admin_core::wire::admin_request::{AdminRequest, Reply};
 use proto::format::Format;
 use proto::id::NodeId;

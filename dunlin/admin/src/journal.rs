@@ -8,7 +8,7 @@ use std::time::Duration;
 
 pub use admin_core::events::journal::Absence;
 use admin_core::events::journal::{Journal, Observation, Recorder};
-use admin_core::status::seen::leads;
+use admin_core::status::cluster_view::leads;
 use admin_core::wire::entry::Entry;
 use admin_core::wire::messages::AdminMessage;
 use node::Membership;

@@ -10,7 +10,7 @@ use admin_core::stats::deliveries::DeliveryMeter;
 use admin_core::stats::meter::{
     Demand, Durations, GatewayMeter, GatewayTotals, NodeMeter, NodeTotals, Window,
 };
-use admin_core::status::seen::leads;
+use admin_core::status::cluster_view::leads;
 use admin_core::wire::entry::Entry;
 use admin_core::wire::messages::{
     AdminMessage, Clients, GatewayNotice, Report, Task, WatchMessage,

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use admin_core::events::journal::Journal;
 use admin_core::stats::cache::StatsCache;
+use admin_core::status::cluster_view::{ClusterView, Members};
 use admin_core::status::overview::Overview;
 use admin_core::status::patch;
-use admin_core::status::seen::{ClusterView, Members};
 use admin_core::wire::messages::Watch;
 use bytes::Bytes;
 use proto::inspection::{Answer, Question};

@@ -2,10 +2,10 @@
 
 pub mod busiest;
 pub mod channel;
+pub mod cluster_view;
 pub mod findings;
 pub mod overview;
 pub mod patch;
 pub mod problems;
 mod restarts;
-pub mod seen;
 pub mod upgrade;

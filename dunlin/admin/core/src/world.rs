@@ -13,7 +13,7 @@ use proto::time::{Timestamp, UnixTime};
 
 use crate::events::journal::Journal;
 use crate::stats::cache::StatsCache;
-use crate::status::seen::{ClusterView, Members};
+use crate::status::cluster_view::{ClusterView, Members};
 use crate::wire::messages::{Clients, GatewayNotice, Notice, Report};
 use crate::wire::stats::{GatewayStats, NodeStats};
 

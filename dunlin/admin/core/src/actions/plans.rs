@@ -7,7 +7,7 @@ use proto::id::{GatewayId, NodeId};
 use proto::inspection::NodeInfo;
 use proto::shard::ShardId;
 
-use crate::status::seen::{ClusterView, Members, drains, votes};
+use crate::status::cluster_view::{ClusterView, Members, drains, votes};
 use crate::text::words::{counted, list, shards};
 use crate::wire::api::plan::Plan;
 use crate::wire::entry::EventDetails;

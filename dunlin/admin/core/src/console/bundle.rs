@@ -13,8 +13,8 @@ use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
 use crate::stats::cache::StatsCache;
+use crate::status::cluster_view::ClusterView;
 use crate::status::overview::Overview;
-use crate::status::seen::ClusterView;
 use crate::text::escape;
 use crate::wire::admin_request::{MissingPeer, Peer};
 

@@ -10,8 +10,8 @@ use proto::shard::ShardId;
 
 use crate::stats::cache::LISTED_MAX;
 use crate::stats::hot::ListedChannel;
+use crate::status::cluster_view::ClusterView;
 use crate::status::overview::largest;
-use crate::status::seen::ClusterView;
 use crate::wire::api::inspect::{BusiestChannels, BusyChannel, BusyNode};
 
 /// Which channels are listed, and in which order.

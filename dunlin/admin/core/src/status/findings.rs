@@ -12,8 +12,8 @@ use proto::inspection::EventKind;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::status::cluster_view::{ClusterView, Members, is_stalled};
 use crate::status::problems::Problem;
-use crate::status::seen::{ClusterView, Members, is_stalled};
 use crate::text::words::{ago, names_or_count, omitted_names};
 use crate::wire::entry::Entry;
 use alerts::Alert;

@@ -11,9 +11,9 @@ use serde::{Deserialize, Serialize};
 use crate::events::incidents::{self, Incident};
 use crate::stats::cache::{LastStats, StatsCache, combine};
 use crate::stats::meter::{PERIOD, POINTS};
+use crate::status::cluster_view::{ClusterView, Members, drains, is_off_bus, is_stalled};
 use crate::status::findings::missed::RECENT;
 use crate::status::findings::{Findings, gateways, slow};
-use crate::status::seen::{ClusterView, Members, drains, is_off_bus, is_stalled};
 use crate::wire::api::inspect::FanoutRow;
 use crate::wire::stats::{ClientProblems, MemoryStats, Process, Requests, Trend};
 

@@ -6,7 +6,7 @@ use proto::condition::{Condition, Depth, Impact, NAMED_MAX};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::status::seen::ClusterView;
+use crate::status::cluster_view::ClusterView;
 use crate::text::words::{count, list, names_or_count};
 
 /// Longest subject in a headline.

@@ -6,8 +6,8 @@ use std::time::Duration;
 use proto::inspection::{EventKind, GatewayInfo, NodeInfo};
 use proto::time::UnixTime;
 
+use crate::status::cluster_view::{ClusterView, Members, drains};
 use crate::status::findings::gateways::ended;
-use crate::status::seen::{ClusterView, Members, drains};
 use crate::wire::entry::GatewayEvent;
 
 /// For how long after announcing its stop a node may be away. It covers the drain and the next start.

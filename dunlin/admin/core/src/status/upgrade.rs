@@ -11,7 +11,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::stats::cache::LastStats;
-use crate::status::seen::ClusterView;
+use crate::status::cluster_view::ClusterView;
 use crate::text::words::counted;
 use crate::wire::stats::Process;
 use crate::wire::stats::{KEYS_MAX, PendingSettings};

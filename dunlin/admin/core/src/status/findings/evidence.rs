@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use proto::probe::{Evidence, RECENT};
 
 use super::Answer;
-use crate::status::seen::{ClusterView, Members};
+use crate::status::cluster_view::{ClusterView, Members};
 use crate::text::words::list;
 
 /// The answer to "Is everything served?" if evidence is lacking. Probes that fail are a condition.

@@ -10,7 +10,7 @@ use super::slow::SILENT_MS;
 use super::{Answer, State};
 use crate::stats::meter::PERIOD;
 use crate::stats::outcomes;
-use crate::status::seen::{ClusterView, Members};
+use crate::status::cluster_view::{ClusterView, Members};
 use crate::text::words::{ago, counted, names_or_count, omitted_names};
 use crate::wire::entry::GatewayEvent;
 use crate::wire::messages::Clients;

@@ -1,7 +1,7 @@
 //! Whether the other nodes have room for the shards of a node that restarts.
 
 use super::{Answer, State};
-use crate::status::seen::{ClusterView, Members};
+use crate::status::cluster_view::{ClusterView, Members};
 use crate::text::words::mebibytes;
 use crate::wire::stats::MemoryStats;
 

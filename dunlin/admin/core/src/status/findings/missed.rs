@@ -9,8 +9,8 @@ use proto::inspection::EventKind;
 
 use super::gateways::{EndedGateway, ended};
 use super::{Answer, State, alerts};
+use crate::status::cluster_view::{ClusterView, Members};
 use crate::status::problems::Problem;
-use crate::status::seen::{ClusterView, Members};
 use crate::text::words::{ago, channel, counted, list, names_or_count, shards};
 use crate::wire::stats::ClientProblems;
 

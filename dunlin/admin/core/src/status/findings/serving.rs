@@ -8,7 +8,7 @@ use proto::node_state::Liveness;
 
 use super::{Answer, State, alerts};
 
-use crate::status::seen::{ClusterView, Members, votes};
+use crate::status::cluster_view::{ClusterView, Members, votes};
 use crate::text::words::{are, have, list, names_or_count, shards};
 
 /// The number of voters that respond, and of all voters.

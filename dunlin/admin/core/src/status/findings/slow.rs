@@ -4,8 +4,8 @@ use super::gateways::without_beats;
 use super::{Answer, State, alerts};
 use crate::stats::delays::{LASTING, stands_out};
 use crate::stats::meter::PERIOD;
+use crate::status::cluster_view::{ClusterView, Members, is_off_bus};
 use crate::status::problems::Problem;
-use crate::status::seen::{ClusterView, Members, is_off_bus};
 use crate::text::words::{are, channel, counted, duration, list, names_or_count, omitted_names};
 use crate::wire::stats::Trend;
 

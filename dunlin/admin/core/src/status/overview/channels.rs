@@ -13,7 +13,7 @@ use super::rounded;
 use crate::stats::cache::{LISTED_MAX, StatsCache, Trace};
 use crate::stats::hot::{self, Deliveries, ListedChannel};
 use crate::status::channel;
-use crate::status::seen::ClusterView;
+use crate::status::cluster_view::ClusterView;
 use crate::text::words;
 use crate::wire::api::inspect::{ChannelName, FanoutRow, ShardFanout};
 use crate::wire::stats::ShardStats;
