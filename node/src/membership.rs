@@ -21,8 +21,8 @@ mod machine;
 mod monitor;
 mod place;
 pub mod recover;
-mod shown;
 pub mod single;
+mod state_publisher;
 pub mod tenants;
 
 use std::net::SocketAddr;
@@ -60,7 +60,7 @@ use host::Host;
 use identity::Identity;
 pub use place::{PlacedShard, PlacementError};
 pub use recover::Recovery;
-use shown::StatePublisher;
+use state_publisher::StatePublisher;
 
 /// How often a node with trouble checks its state, in addition to when it is notified.
 const TICK: Duration = Duration::from_millis(50);
