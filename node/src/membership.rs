@@ -13,7 +13,6 @@ mod golden;
 pub(crate) mod host;
 mod identity;
 mod join;
-mod keep;
 mod lead;
 mod leaderless;
 mod leases;
@@ -21,6 +20,7 @@ mod machine;
 mod monitor;
 mod place;
 pub mod recover;
+mod restore;
 pub mod single;
 mod state_publisher;
 pub mod tenants;
@@ -159,7 +159,7 @@ impl Membership {
         })?;
         let reset_key = identity::reset_key(&store)?;
         let host = Arc::new(Host::new(config.clone(), identity, store, metrics)?);
-        let saved = keep::open(&host)?;
+        let saved = restore::open(&host)?;
         let is_forced = recover::take_forced(&host.store)?;
         let (datagrams, heard) = mpsc::channel(DATAGRAMS);
         let node = Arc::clone(&host) as _;
@@ -183,7 +183,7 @@ impl Membership {
         let (phase, phase_seen) = watch::channel(Phase::Starting("it has just begun".into()));
         let shown = StatePublisher { snapshot, phase };
         let (end, ended) = watch::channel(false);
-        let claimant = keep::claimant(&saved);
+        let claimant = restore::claimant(&saved);
         let driver = Driver {
             follows_planned_stop: saved.checkpoint.is_found && !is_forced,
             host: Arc::clone(&host),
