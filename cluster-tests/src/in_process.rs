@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
-use gateway::core::leaving::Pace;
+use gateway::core::drain::Pace;
 use gateway::{Gateway, Limits, OutboxLimits};
 use node::Node;
 use prometheus::Registry;

@@ -13,7 +13,7 @@ use proto_bus::outgoing::http::Proxies;
 use tokio::sync::watch;
 
 use crate::core::memory::Shares;
-use crate::core::{admission, connection, leaving, rebalance};
+use crate::core::{admission, connection, drain, rebalance};
 use crate::protocol::mastodon::Mastodon;
 use crate::tls;
 
@@ -53,7 +53,7 @@ pub struct Config {
     /// How long clients are accepted after the shutdown has begun.
     pub drain_delay: Duration,
     /// How fast clients are disconnected during the shutdown.
-    pub leaving: leaving::Pace,
+    pub leaving: drain::Pace,
     /// How the gateway shares its load with others. `None`: it is the only one.
     pub rebalance: Option<rebalance::Settings>,
     /// The address of the dashboard, for the page at `/`. `None`: neither this page nor

@@ -72,7 +72,7 @@ pub struct GatewayPart {
     /// Turns true when the gateway is asked to stop.
     pub stops: watch::Receiver<bool>,
     /// How long it then accepts clients, and how fast it disconnects them afterwards.
-    pub drain: (Duration, gateway::core::leaving::Pace),
+    pub drain: (Duration, gateway::core::drain::Pace),
     pub metrics: Arc<gateway::Metrics>,
     pub inspector: gateway::Inspector,
     pub apps: watch::Receiver<Arc<Apps>>,

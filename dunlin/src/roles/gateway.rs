@@ -10,7 +10,7 @@ use dunlin_apps::{Follower, Listing, LocalGateway};
 use dunlin_config::exit::{Exit, Failure};
 use dunlin_config::reload::{AppsConfig, Source};
 use dunlin_config::{Clients, Server, open_files};
-use gateway::core::leaving::Pace;
+use gateway::core::drain::Pace;
 use gateway::{Gateway, Limits, Mode, OutboxLimits};
 use proto::id::{AppId, GatewayRef};
 use proto::namespace::Namespaces;

@@ -37,7 +37,7 @@ pub mod history;
 pub mod hub;
 pub mod idempotency;
 
-pub mod leaving;
+pub mod drain;
 pub mod limits;
 pub mod memory;
 pub mod outbox;

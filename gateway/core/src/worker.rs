@@ -46,10 +46,10 @@ use proto::time::{Timestamp, UnixTime};
 
 use crate::admission::users::UserCounts;
 use crate::broadcast::Broadcast;
+use crate::drain::{Leaving, Pace};
 use crate::edge;
 use crate::fanout::Slice;
 use crate::hub::Role;
-use crate::leaving::{Leaving, Pace};
 use crate::memory::Growth;
 use crate::protocol::{Close, CloseReason, Notice, grant_in};
 use crate::step::Step;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use gateway_core::leaving::Pace;
+use gateway_core::drain::Pace;
 use proto::app::{App, Apps};
 use proto::time::Timestamp;
 

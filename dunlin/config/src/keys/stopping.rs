@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::ValueEnum;
-use gateway::core::leaving::Pace;
+use gateway::core::drain::Pace;
 use gateway::core::rebalance::{Scope, Settings};
 use serde::Serialize;
 

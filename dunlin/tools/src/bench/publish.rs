@@ -12,7 +12,7 @@ use anyhow::{Context, anyhow, bail};
 use clap::Args;
 use dunlin_config::app_argument::AppArgument;
 use dunlin_config::exit::{Exit, Failure};
-use gateway::core::leaving::Pace;
+use gateway::core::drain::Pace;
 use gateway::core::uplink::OwnerRequest;
 use gateway::{Limits, OutboxLimits, Publisher};
 use hdrhistogram::Histogram;

@@ -20,7 +20,7 @@ use tokio::sync::watch;
 use tokio_tungstenite::tungstenite::Message as Frame;
 use tokio_tungstenite::{WebSocketStream, client_async};
 
-use crate::core::leaving::Pace;
+use crate::core::drain::Pace;
 use crate::{Config, Limits, Metrics, Mode, OutboxLimits};
 
 /// Ends a test that would otherwise hang.
