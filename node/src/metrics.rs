@@ -1,7 +1,7 @@
 //! The metrics of a node. The handles of a shard are created when the shard starts, so that
 //! counting needs no look-up.
 
-mod agreeing;
+mod consensus;
 mod disk;
 mod jobs;
 mod memory;
@@ -20,7 +20,7 @@ use crate::core::cluster::Row;
 use crate::core::cluster::detection::Cause;
 use crate::core::cluster::placement::{self, Targets};
 use crate::core::cluster::raft_status::RaftStatus;
-pub(crate) use agreeing::{GossipMetrics, RaftMetrics};
+pub(crate) use consensus::{GossipMetrics, RaftMetrics};
 pub(crate) use disk::DiskMetrics;
 pub use memory::{MemoryMetrics, MemoryReading};
 pub(crate) use shards::ShardMetrics;
