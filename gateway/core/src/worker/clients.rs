@@ -35,21 +35,21 @@ mod accounting;
 mod apps;
 mod closing;
 mod deadlines;
-mod identifying;
 mod memory;
 mod observing;
 mod sessions;
 mod turns;
+mod users;
 
 pub(super) use closing::{CLIENT_CLOSED, SHUTDOWN};
 use deadlines::Deadlines;
-pub(super) use identifying::Caller;
-use identifying::Users;
 use memory::Sizes;
 pub(super) use observing::Ending;
 use observing::Observer;
 pub use observing::Remote;
 use turns::Turns;
+pub(super) use users::Caller;
+use users::Users;
 
 /// Connections for which memory is kept in any case.
 const KEPT_CONNECTIONS: usize = 1_024;
