@@ -40,7 +40,6 @@ use crate::revocations::Revocations;
 use crate::step::Step;
 use crate::uplink::{Action, OwnerRequest, Ticket};
 use allowances::Allowances;
-use asking::Inspections;
 use beats::Beats;
 use channels::Channels;
 use cluster::Cluster;
@@ -48,6 +47,7 @@ use context::{ChannelAddress, Context, Timer, Versions};
 use continuity::Continuity;
 use deferred::{DeferredFollow, DeferredFollows};
 use following::Following;
+use inspect::Inspections;
 use joins::Joins;
 use nodes::Nodes;
 use owners::Owners;
@@ -59,7 +59,6 @@ use revocations::Copying;
 use uplinks::Uplinks;
 
 mod allowances;
-mod asking;
 mod beats;
 mod by_app;
 mod channels;
@@ -72,6 +71,7 @@ mod entering;
 mod following;
 mod incoming;
 mod input;
+mod inspect;
 mod joins;
 mod links;
 mod nodes;
@@ -87,11 +87,11 @@ mod shared;
 mod tables;
 mod uplinks;
 
-pub use asking::ANSWER_TIMEOUT as ASK_TIMEOUT;
 pub use beats::BEAT;
 pub use continuity::ClusterChange;
 pub use effect::Effect;
 pub use input::{Input, WorkerCount};
+pub use inspect::ANSWER_TIMEOUT as ASK_TIMEOUT;
 
 /// The side of a gateway that talks to nodes.
 #[derive(Debug)]

@@ -31,13 +31,13 @@ use proto::id::ConnectionId;
 use proto::presence::Places;
 
 mod allowances;
-mod asking;
 mod cluster;
 mod continuity;
 mod counting;
 mod crowd;
 mod format;
 mod hidden;
+mod inspect;
 mod leases;
 mod links;
 mod living;
