@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
-use proto_bus::outgoing::{Authorities, Tls, TlsStream, Verification};
+use runtime::outgoing::{Authorities, Tls, TlsStream, Verification};
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

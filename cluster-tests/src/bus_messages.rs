@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use proto::codec;
 use proto::message::{Message, Request};
-use proto_bus::{Bus, NatsBus, NatsOptions, Subscription};
+use runtime::{Bus, NatsBus, NatsOptions, Subscription};
 
 use crate::client::{get, metric_at};
 use crate::cluster::Cluster;

@@ -15,7 +15,7 @@ use proto::id::{ClusterUuid, Incarnation, NodeRef};
 use proto::message::{Joined, Message, MissedPublications, Replies, Reply, Request};
 use proto::position::{Epoch, Offset, Position};
 use proto::subject::{Address, Subject};
-use proto_bus::{Bus, BusHandle, Error, MemoryBus, Stats, Subscription};
+use runtime::{Bus, BusHandle, Error, MemoryBus, Stats, Subscription};
 
 use crate::in_process::NODE;
 

@@ -15,7 +15,7 @@ use proto::id::{ClusterUuid, GatewayRef, Incarnation, NodeRef};
 use proto::inspection::NodeInfo;
 use proto::namespace::Namespaces;
 use proto::shard::ShardMap;
-use proto_bus::BusHandle;
+use runtime::BusHandle;
 use tokio::sync::watch;
 
 use crate::client::KEY;

@@ -21,8 +21,8 @@ use proto::namespace::Namespaces;
 use proto::random;
 use proto::shard::{SHARDS_DEFAULT, ShardMap};
 use proto::time::UnixTime;
-use proto_bus::MemoryBus;
-use proto_bus::conditions::{self, of_nodes};
+use runtime::MemoryBus;
+use runtime::conditions::{self, of_nodes};
 use tokio::sync::{mpsc, watch};
 
 use crate::process::{Signals, report_end};

@@ -16,7 +16,7 @@ use dunlin_config::tokens::Tokens;
 use gateway::core::edge::ClusterChange;
 use proto::id::{GatewayRef, Incarnation};
 use proto::time::UnixTime;
-use proto_bus::BusHandle;
+use runtime::BusHandle;
 use tokio::signal::unix::SignalKind;
 use tokio::sync::{mpsc, watch};
 

@@ -23,8 +23,8 @@ use proto::id::{NodeId, NodeRef};
 use proto::inspection::{Answer, Question};
 use proto::senders::OwnCluster;
 use proto::shard::ShardId;
-use proto_bus::BusHandle;
-use proto_bus::conditions::{self, of_nodes};
+use runtime::BusHandle;
+use runtime::conditions::{self, of_nodes};
 use tokio::sync::{mpsc, watch};
 
 use crate::process::{self, Signals, report_end};

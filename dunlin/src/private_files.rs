@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use proto_bus::conditions::{self, of_processes::FILE_NOT_PRIVATE};
+use runtime::conditions::{self, of_processes::FILE_NOT_PRIVATE};
 use rustix::fs::Mode;
 
 /// What a server creates in a data directory.
@@ -33,7 +33,7 @@ pub(crate) fn restrict(data: &Path) {
             Ok(false) => {}
             Ok(true) => tracing::info!(path = %path.display(), "removed the access of other users"),
             Err(error) => {
-                let error = proto_bus::permissions::explain(&path, error);
+                let error = runtime::permissions::explain(&path, error);
                 let cause = format!("its mode could not be changed: {error}");
                 conditions::raise(FILE_NOT_PRIVATE, &path.to_string_lossy(), cause);
             }

@@ -12,11 +12,9 @@ use dunlin_config::open_files;
 use dunlin_config::tokens::{TokenFile, Tokens};
 use dunlin_config::values::LogFormat;
 use futures_util::FutureExt;
-use proto_bus::conditions::of_gateways::{FEW_OPEN_FILES, NODES_REPLACED};
-use proto_bus::conditions::of_processes::{
-    MEMORY_LIMIT_LOWERED, MEMORY_NEAR_LIMIT, OUTPUT_STALLED,
-};
-use proto_bus::{conditions, outgoing};
+use runtime::conditions::of_gateways::{FEW_OPEN_FILES, NODES_REPLACED};
+use runtime::conditions::of_processes::{MEMORY_LIMIT_LOWERED, MEMORY_NEAR_LIMIT, OUTPUT_STALLED};
+use runtime::{conditions, outgoing};
 use tokio::runtime::Builder;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
@@ -137,7 +135,7 @@ pub(crate) fn start_again(cause: &str) {
 async fn review(memory_limit: Option<usize>, sized_for: Option<usize>) {
     let review = move || {
         outgoing::review();
-        let used = proto_bus::system::resident_bytes();
+        let used = runtime::system::resident_bytes();
         let limit = dunlin_config::memory_limit(memory_limit);
         let pressure = limit.as_ref().and_then(|limit| limit.pressure(used?));
         conditions::set(MEMORY_NEAR_LIMIT, "", pressure);

@@ -16,7 +16,7 @@ use prometheus::proto::{MetricFamily, MetricType};
 use proto::app::{App, Apps};
 use proto::error::ErrorCode;
 use proto::time::UnixTime;
-use proto_bus::{BusHandle, MemoryBus};
+use runtime::{BusHandle, MemoryBus};
 
 #[derive(Debug, Args)]
 pub(crate) struct Options {
@@ -113,7 +113,7 @@ fn metrics() -> Result<String, prometheus::Error> {
     rows(&mut page, &cluster.gather());
     node.presence_members.with_label_values(&["app-id"]);
     node.jobs.add_endpoint("app-id", "backend");
-    gateway.set_certificate_expiry(proto_bus::pem::Expiry {
+    gateway.set_certificate_expiry(runtime::pem::Expiry {
         at: UnixTime(0),
         lifetime: std::time::Duration::ZERO,
     });
@@ -180,7 +180,7 @@ fn conditions() -> String {
          A condition without an alert is covered by the general ones.\n\n\
          | condition | impact | after | meaning | first step | alert |\n|---|---|---|---|---|---|\n",
     );
-    let mut kinds: Vec<_> = proto_bus::conditions::kinds().collect();
+    let mut kinds: Vec<_> = runtime::conditions::kinds().collect();
     kinds.sort_by_key(|kind| (kind.impact, kind.name));
     for kind in kinds {
         let _ = writeln!(

@@ -13,8 +13,8 @@ use hyper::{Request, StatusCode};
 use proto::app::centrifuge::Proxy;
 use proto::id::AppId;
 use proto::time::Timestamp;
-use proto_bus::conditions::{self, of_gateways::BACKEND_FAILS};
-use proto_bus::outgoing::http::{Answer, Client, Proxies, is_loopback};
+use runtime::conditions::{self, of_gateways::BACKEND_FAILS};
+use runtime::outgoing::http::{Answer, Client, Proxies, is_loopback};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use prometheus::IntGauge;
-use proto_bus::conditions::{self, of_gateways::BUDGET_EXCEEDED};
+use runtime::conditions::{self, of_gateways::BUDGET_EXCEEDED};
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 

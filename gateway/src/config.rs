@@ -9,7 +9,7 @@ use proto::app::Apps;
 use proto::id::GatewayRef;
 use proto::namespace::Namespaces;
 use proto::subject::ClusterName;
-use proto_bus::outgoing::http::Proxies;
+use runtime::outgoing::http::Proxies;
 use tokio::sync::watch;
 
 use crate::core::memory::Shares;

@@ -25,7 +25,7 @@ use hyper::upgrade::OnUpgrade;
 use proto::app::App;
 use proto::error::ErrorCode;
 use proto::outcome::{CallerId, KnownBy, Operation, Outcome, Refused};
-use proto_bus::conditions::{self, of_clients::CLIENTS_STUCK};
+use runtime::conditions::{self, of_clients::CLIENTS_STUCK};
 
 use crate::admission::{ConnectionPermit, Denial};
 use crate::context::{Context, Handover, Slot};

@@ -3,7 +3,7 @@
 //!
 //! sqlx accepts neither a verifier nor a stream of ours, and the other drivers for MySQL do not
 //! either. So sqlx is built without TLS. If a connection may need TLS, sqlx connects to a tunnel
-//! in this process, which negotiates TLS through [`proto_bus::outgoing`] and then copies bytes:
+//! in this process, which negotiates TLS through [`runtime::outgoing`] and then copies bytes:
 //!
 //! ```text
 //!   sqlx ── Unix socket ──▶ tunnel ── TCP, TLS ──▶ server

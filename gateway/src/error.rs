@@ -35,7 +35,7 @@ pub enum Error {
         /// The subject.
         subject: Subject,
         /// The error of the bus.
-        error: proto_bus::Error,
+        error: runtime::Error,
     },
     /// The thread of a worker could not be started.
     #[error("could not start a worker thread: {0}")]

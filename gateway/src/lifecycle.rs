@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use proto::format::Format;
 use proto::rules::NamespaceRules;
-use proto_bus::BusHandle;
-use proto_bus::conditions::{self, of_gateways::WAITING_FOR_APPS};
-use proto_bus::outgoing::http::Client;
+use runtime::BusHandle;
+use runtime::conditions::{self, of_gateways::WAITING_FOR_APPS};
+use runtime::outgoing::http::Client;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
@@ -234,7 +234,7 @@ async fn serve(
         )
         .map_err(Error::Thread)?;
         let lag = metrics.delivery.worker_lag.clone();
-        let probe = proto_bus::lag::watch(handle.runtime(), move |waited| {
+        let probe = runtime::lag::watch(handle.runtime(), move |waited| {
             lag.observe(waited.as_secs_f64());
         });
         probes.push(probe.map_err(Error::Thread)?);

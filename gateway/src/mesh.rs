@@ -19,11 +19,11 @@ use proto::senders::Senders;
 use proto::subject::Address;
 use proto::time::{Timestamp, UnixTime};
 use proto::{codec, probe};
-use proto_bus::Subscription;
-use proto_bus::conditions;
-use proto_bus::conditions::of_gateways::{CHANNELS_BEHIND, FOREIGN_NODES};
-use proto_bus::ticks::{self, Ticker};
 use revocations::RevocationsOutput;
+use runtime::Subscription;
+use runtime::conditions;
+use runtime::conditions::of_gateways::{CHANNELS_BEHIND, FOREIGN_NODES};
+use runtime::ticks::{self, Ticker};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 

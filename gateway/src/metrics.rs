@@ -24,7 +24,7 @@ use proto::id::AppId;
 use proto::outcome::{Operation, Outcome};
 use proto::probe::Evidence;
 use proto::time::Timestamp;
-use proto_bus::pem::{EXPIRY_METRIC, Expiry, LIFETIME_METRIC};
+use runtime::pem::{EXPIRY_METRIC, Expiry, LIFETIME_METRIC};
 
 use crate::core::limits::Limiter;
 use crate::core::token;

@@ -12,7 +12,7 @@ use proto::app::App;
 use proto::channel::ChannelName;
 use proto::error::ErrorCode;
 use proto::outcome::Outcome;
-use proto_bus::conditions::{self, of_gateways::PATH_NOT_SERVED};
+use runtime::conditions::{self, of_gateways::PATH_NOT_SERVED};
 use serde_json::{Map, Value};
 
 use crate::core::access::DenyReason;

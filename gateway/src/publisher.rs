@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use proto::error::ErrorCode;
-use proto_bus::BusHandle;
+use runtime::BusHandle;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 

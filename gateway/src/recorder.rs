@@ -16,7 +16,7 @@ use proto::console::traces::{Batch, Poll};
 use proto::console::{Connection, Event, Kind, Operation, Subject};
 use proto::outcome::Outcome;
 use proto::time::{Timestamp, UnixTime};
-use proto_bus::traces::SharedTraces;
+use runtime::traces::SharedTraces;
 
 use crate::context::Context;
 use crate::core::broadcast::ORDER;

@@ -24,7 +24,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
-use proto_bus::conditions::{self, of_gateways::ACCEPT_FAILS};
+use runtime::conditions::{self, of_gateways::ACCEPT_FAILS};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::JoinSet;

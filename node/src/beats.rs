@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use proto::id::NodeRef;
 use proto::time::Timestamp;
-use proto_bus::ticks::{self, Ticker};
+use runtime::ticks::{self, Ticker};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use proto::id::{ClusterUuid, NodeId};
 use proto::time::UnixTime;
-use proto_bus::permissions::explain;
+use runtime::permissions::explain;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 

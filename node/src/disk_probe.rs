@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use proto::time::Timestamp;
-use proto_bus::conditions::{self, of_nodes};
+use runtime::conditions::{self, of_nodes};
 
 use crate::core::cluster::detection::sync_time::SyncTime;
 
@@ -50,7 +50,7 @@ impl DiskProbe {
     fn end(&self, result: io::Result<()>) {
         self.state().end_probe(Timestamp::now(), result.is_ok());
         if let Err(error) = result {
-            let error = proto_bus::permissions::explain(&self.file, error);
+            let error = runtime::permissions::explain(&self.file, error);
             let cause = format!("{error}; without this probe the disk still counts as slow");
             conditions::raise_for(
                 FAILURE_LASTS,

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use proto::subject::{Address, Subject};
 use proto::time::Timestamp;
-use proto_bus::BusHandle;
-use proto_bus::ticks::{self, Ticker};
+use runtime::BusHandle;
+use runtime::ticks::{self, Ticker};
 use tokio::sync::{mpsc, watch};
 
 use crate::core::serving::outbound::{Kind, Outbound, Parcel, TICK};

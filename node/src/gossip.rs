@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proto::time::Timestamp;
-use proto_bus::ticks::{self, Ticker};
+use runtime::ticks::{self, Ticker};
 use tokio::sync::{mpsc, watch};
 
 use crate::addresses::Addresses;

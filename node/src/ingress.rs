@@ -16,8 +16,8 @@ use proto::senders::{OwnCluster, Senders};
 use proto::shard::ShardMap;
 use proto::split::Split;
 use proto::time::Timestamp;
-use proto_bus::conditions::{self, of_nodes};
-use proto_bus::{BusHandle, Subscription, Switcher, ticks};
+use runtime::conditions::{self, of_nodes};
+use runtime::{BusHandle, Subscription, Switcher, ticks};
 use tokio::sync::{mpsc, watch};
 
 use crate::core::busiest;

@@ -97,10 +97,10 @@ pub use peers::tls;
 use proto::id::{Incarnation, NodeId, NodeRef};
 use proto::namespace::Namespaces;
 use proto::subject::{Address, ClusterName, Subject};
-use proto_bus::BusHandle;
-use proto_bus::directory;
-pub use proto_bus::outgoing::http::Proxies;
 pub use raft::store;
+use runtime::BusHandle;
+use runtime::directory;
+pub use runtime::outgoing::http::Proxies;
 pub use saved::SavedShards;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
@@ -145,7 +145,7 @@ pub enum Error {
         /// The subject.
         subject: Subject,
         /// The error of the bus.
-        error: proto_bus::Error,
+        error: runtime::Error,
     },
     /// A later incarnation of this node exists and serves its shards.
     #[error(
@@ -486,7 +486,7 @@ fn start_log(
             .for_each(|recovered| recovered.is_on_disk = false);
         segments
             .discard()
-            .map_err(|error| proto_bus::permissions::explain(segments.folder(), error))?;
+            .map_err(|error| runtime::permissions::explain(segments.folder(), error))?;
     }
     Log::start(
         segments,
@@ -543,7 +543,7 @@ async fn subscribe(
     config: &Config,
     bus: &BusHandle,
     address: Address,
-) -> Result<proto_bus::Subscription, Error> {
+) -> Result<runtime::Subscription, Error> {
     let cluster = config.cluster.clone();
     let subject = Subject { cluster, address };
     let subscribed = bus.subscribe(subject.clone()).await;

@@ -31,12 +31,8 @@ use std::time::Duration;
 
 use proto::id::{NodeId, NodeRef};
 use proto::inspection::{Answer, Question};
-use proto::pace::Pace;
-use proto::random;
 
 use proto::time::Timestamp;
-use proto_bus::conditions::{clear, of_nodes, raise};
-use proto_bus::ticks::{self, Ticker};
 use tokio::sync::{mpsc, watch};
 
 use crate::View;

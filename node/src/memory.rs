@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use proto::pace::Pace;
 use proto::time::Timestamp;
-use proto_bus::conditions::{self, of_nodes};
+use runtime::conditions::{self, of_nodes};
 
 use crate::core::budget::{Budget, Kind, Pressure, Schedule, Summary, Usage};
 use crate::metrics::MemoryMetrics;

@@ -49,7 +49,7 @@ pub struct Metrics {
     /// Webhook deliveries.
     pub jobs: jobs::JobMetrics,
     /// The live traces of operators, which show webhooks.
-    pub traces: proto_bus::traces::SharedTraces,
+    pub traces: runtime::traces::SharedTraces,
     /// Shards that this node serves.
     pub shards_owned: IntGauge,
     /// Requests that were not valid.
@@ -501,8 +501,8 @@ impl ClusterMetrics {
                     "How often this node, as the leader, has exchanged two shards between a busy and an idle node.",
                 )?,
             )?,
-            certificate_expiry: of_certificate(proto_bus::pem::EXPIRY_METRIC)?,
-            certificate_lifetime: of_certificate(proto_bus::pem::LIFETIME_METRIC)?,
+            certificate_expiry: of_certificate(runtime::pem::EXPIRY_METRIC)?,
+            certificate_lifetime: of_certificate(runtime::pem::LIFETIME_METRIC)?,
             certificate_reloads: ["ok", "failed"]
                 .map(|result| reloads.with_label_values(&[result])),
             leader: std::sync::Mutex::new(None),

@@ -3,7 +3,7 @@
 //! which is made when it is needed, and again after it has broken. Every wait has a time
 //! limit.
 
-mod runtime;
+mod quic_runtime;
 pub(crate) mod streams;
 pub mod tls;
 pub(crate) mod wire;
@@ -17,11 +17,11 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use proto::format::Format;
 use proto::id::NodeId;
-use proto_bus::conditions::{self, of_nodes};
 use quinn::{
     ClientConfig, Connection, Endpoint, EndpointConfig, ServerConfig, TransportConfig, VarInt,
 };
 use quinn_proto::HashedConnectionIdGenerator;
+use runtime::conditions::{self, of_nodes};
 use rustls::pki_types::CertificateDer;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{sleep, timeout};
@@ -198,7 +198,7 @@ impl Peers {
             endpoint_config(reset_key),
             Some(server),
             std::net::UdpSocket::bind(address)?,
-            Arc::new(runtime::Runtime),
+            Arc::new(quic_runtime::Runtime),
         )?;
         let peers = Self {
             endpoint,

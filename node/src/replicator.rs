@@ -22,7 +22,7 @@ use proto::id::{NodeId, NodeRef};
 use proto::namespace::Namespaces;
 use proto::shard::ShardId;
 use proto::time::Timestamp;
-use proto_bus::ticks::{self, Ticker};
+use runtime::ticks::{self, Ticker};
 use streams::Event;
 use takeovers::Takeovers;
 use tokio::sync::{mpsc, oneshot, watch};

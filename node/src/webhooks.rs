@@ -12,7 +12,7 @@ use std::time::Duration;
 use proto::inspection::Answer;
 use proto::time::Timestamp;
 use proto::webhook::{JobAction, JobFilter};
-use proto_bus::outgoing::http::Proxies;
+use runtime::outgoing::http::Proxies;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 

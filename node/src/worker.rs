@@ -16,8 +16,8 @@ use proto::namespace::Namespaces;
 use proto::probe;
 use proto::shard::{Fence, ShardId};
 use proto::time::Timestamp;
-use proto_bus::conditions::{self, of_nodes};
-use proto_bus::ticks::{self, Ticker};
+use runtime::conditions::{self, of_nodes};
+use runtime::ticks::{self, Ticker};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::beats::Progress;

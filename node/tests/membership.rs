@@ -15,8 +15,8 @@ use proto::id::NodeRef;
 use proto::namespace::Namespaces;
 use proto::node_state::{Liveness, RaftRole};
 use proto::shard::{ShardId, ShardMap};
-use proto_bus::{BusHandle, MemoryBus};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
+use runtime::{BusHandle, MemoryBus};
 use tokio::sync::watch;
 use tokio::time::timeout;
 

@@ -21,7 +21,7 @@ use proto::position::Position;
 use proto::shard::{Fence, Row, ShardId, ShardMap, Sharding};
 use proto::subject::{Address, Subject};
 use proto::time::UnixTime;
-use proto_bus::{BusHandle, MemoryBus, Subscription};
+use runtime::{BusHandle, MemoryBus, Subscription};
 use tokio::sync::watch;
 
 const CLUSTER: ClusterUuid = ClusterUuid(7);

@@ -8,7 +8,7 @@
 //! When a gateway gets its first subscriber for a channel, it sends the owner a `Join`
 //! ([`message`]). From then on it receives everything published in the channel over a
 //! **link** ([`link`]): a numbered sequence of batches on a **bus** (the crate
-//! `proto-bus`), which may lose any of them. Offsets are the final check, not the link: a
+//! `runtime`), which may lose any of them. Offsets are the final check, not the link: a
 //! gateway delivers offset n+1 of a channel only after offset n.
 //!
 //! Everything here is pure, except [`random`] and the functions that read clocks.

@@ -17,7 +17,7 @@ use proto::channel::ChannelKey;
 use proto::inspection::{Answer, Question};
 use proto::message::{Reply, Request};
 use proto::subject::Subject;
-use proto_bus::{Error, MemoryBus};
+use runtime::{Error, MemoryBus};
 use serde_json::json;
 use tokio::time::Instant;
 

@@ -13,7 +13,7 @@ use futures_util::future::try_join_all;
 use proto::codec;
 use proto::message::{Message, Request};
 use proto::subject::Subject;
-use proto_bus::{Bus, Error, MemoryBus};
+use runtime::{Bus, Error, MemoryBus};
 use serde_json::json;
 use tokio::sync::watch;
 

@@ -12,7 +12,7 @@ use futures_util::future::try_join_all;
 use proto::codec;
 use proto::message::{Message, Request, Since};
 use proto::subject::{Address, Subject};
-use proto_bus::{Bus, NatsBus, NatsOptions, Subscription};
+use runtime::{Bus, NatsBus, NatsOptions, Subscription};
 
 const CHANNELS: usize = 20;
 const CLIENTS: usize = 25;

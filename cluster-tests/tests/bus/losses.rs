@@ -25,7 +25,7 @@ use proto::codec;
 use proto::inspection::{Answer, Question};
 use proto::message::{Message, Reply, Request, Since};
 use proto::subject::Subject;
-use proto_bus::{Bus, BusHandle, Error, MemoryBus};
+use runtime::{Bus, BusHandle, Error, MemoryBus};
 use serde_json::json;
 use tokio::net::TcpStream;
 use tokio::sync::watch;

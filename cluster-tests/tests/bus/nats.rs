@@ -22,7 +22,7 @@ use cluster_tests::nats::{self, Folder, NatsServer};
 use cluster_tests::{WAIT_TIMEOUT, eventually, pace, repository};
 use nkeys::KeyPair;
 use proto::subject::Subject;
-use proto_bus::{Bus, BusHandle, NatsBus, NatsOptions, Subscription, conformance};
+use runtime::{Bus, BusHandle, NatsBus, NatsOptions, Subscription, conformance};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 use tracing_subscriber::Layer;
@@ -108,7 +108,7 @@ impl Log {
             let text = self.text();
             let mut lines = text
                 .lines()
-                .filter(|line| line.contains("proto_bus") || line.contains(" bus "));
+                .filter(|line| line.contains("runtime") || line.contains(" bus "));
             let line = lines.find(|line| words.iter().all(|word| line.contains(word)));
             line.map(str::to_owned)
         })

@@ -6,7 +6,7 @@ use anyhow::Result;
 use cluster_tests::client::{KEY, Pusher, get, post_event_to};
 use cluster_tests::in_process::Pair;
 use proto::app::{App, Apps, Secret};
-use proto_bus::{BusHandle, MemoryBus};
+use runtime::{BusHandle, MemoryBus};
 use serde_json::{Value, json};
 
 fn app(id: &str, key: &str) -> App {

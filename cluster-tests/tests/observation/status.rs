@@ -7,7 +7,7 @@ use cluster_tests::client::{Pusher, get, request};
 use cluster_tests::cluster::Cluster;
 use cluster_tests::eventually;
 use cluster_tests::process::{Dev, run};
-use proto_bus::{Bus, NatsBus};
+use runtime::{Bus, NatsBus};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 

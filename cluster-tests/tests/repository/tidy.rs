@@ -129,7 +129,7 @@ fn pure_code_imports_no_io() {
         "hyper::",
         "tracing::",
         "prometheus::",
-        "proto_bus",
+        "runtime::",
     ];
     for path in pure {
         for line in read(&path)
@@ -329,7 +329,7 @@ fn one_module_of_a_crate_has_what_differs_between_systems() {
         "cluster-tests/src/system.rs",
         "dunlin/admin/src/telemetry/process.rs",
         "dunlin/src/allocator.rs",
-        "proto/bus/src/system.rs",
+        "proto/runtime/src/system.rs",
         "proto/src/time.rs",
     ];
     assert_eq!(modules, expected.map(|path| repository().join(path)));

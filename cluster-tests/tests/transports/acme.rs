@@ -15,7 +15,7 @@ use cluster_tests::process::{Dev, run_command};
 use cluster_tests::single::Single;
 use cluster_tests::{SETTLES, WAIT_TIMEOUT, eventually, eventually_within};
 use futures_util::{SinkExt, StreamExt};
-use proto_bus::outgoing::{Tls, Verification};
+use runtime::outgoing::{Tls, Verification};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -81,7 +81,7 @@ pub(super) async fn describe(admin: &Admin) -> Result<Description, Refusal> {
         let apps = apps::listing(&admin).unwrap_or_default().apps;
         let description = Description {
             process,
-            conditions: proto_bus::conditions::current(),
+            conditions: runtime::conditions::current(),
             configuration: json!(admin.admin_requests.configuration.get()),
             apps: apps.iter().map(|app| json!(app)).collect(),
             metrics: admin

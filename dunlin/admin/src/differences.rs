@@ -11,7 +11,7 @@ use admin_core::wire::admin_request::{AdminRequest, Reply};
 use proto::format::Format;
 use proto::id::NodeId;
 use proto::inspection::Question;
-use proto_bus::conditions::{self, of_gateways::APPS_DIFFER, of_processes::NAMESPACE_IGNORED};
+use runtime::conditions::{self, of_gateways::APPS_DIFFER, of_processes::NAMESPACE_IGNORED};
 use serde_json::json;
 
 use super::Admin;

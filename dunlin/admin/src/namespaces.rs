@@ -7,7 +7,7 @@ use proto::format::Format;
 use proto::namespace::Namespaces;
 use proto::payload::PayloadLimit;
 use proto::rules::NamespaceRules;
-use proto_bus::conditions::{self, of_processes::NAMESPACE_IGNORED};
+use runtime::conditions::{self, of_processes::NAMESPACE_IGNORED};
 
 use super::reporter::Parts;
 use super::{Admin, Role};

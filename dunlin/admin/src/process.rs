@@ -36,7 +36,7 @@ pub(super) async fn readyz(State(admin): State<Admin>, RawQuery(query): RawQuery
                 format!("not ready: {why}\n"),
             ),
         };
-    for condition in proto_bus::conditions::current() {
+    for condition in runtime::conditions::current() {
         body += &one_line(&condition.to_string());
         body.push('\n');
     }

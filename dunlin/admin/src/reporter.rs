@@ -32,7 +32,7 @@ use proto::outcome::Verdict;
 use proto::rules::NamespaceRules;
 use proto::subject::Address;
 use proto::time::{Timestamp, UnixTime};
-use proto_bus::conditions::{self, of_clients, of_nodes};
+use runtime::conditions::{self, of_clients, of_nodes};
 use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{MissedTickBehavior, interval, timeout};
@@ -325,7 +325,7 @@ impl Reporter {
         if !self.demand.is_watched(now) {
             return;
         }
-        let bytes = proto_bus::system::resident_bytes().unwrap_or(0);
+        let bytes = runtime::system::resident_bytes().unwrap_or(0);
         self.process.memory_mb = (bytes >> 20) as u32;
         self.process.pending = (self.admin.format() < Format::Three)
             .then(|| namespaces::pending(&self.parts, &self.namespaces));

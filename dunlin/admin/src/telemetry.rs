@@ -23,8 +23,8 @@ use prometheus::{
     TextEncoder,
 };
 use proto::time::Timestamp;
-use proto_bus::lag::Probe;
-use proto_bus::{BusHandle, Stats};
+use runtime::lag::Probe;
+use runtime::{BusHandle, Stats};
 use tokio::sync::Semaphore;
 use tracing::field::Field;
 use tracing_subscriber::EnvFilter;

@@ -11,7 +11,7 @@ use proto::inspection::{
 use proto::position::{Epoch, Offset, Position};
 use proto::shard::{Fence, ShardId, ShardMap};
 use proto::time::UnixTime;
-use proto_bus::MemoryBus;
+use runtime::MemoryBus;
 use serde_json::Value;
 
 use super::*;

@@ -265,7 +265,7 @@ impl NodeAnswers {
             has_bus: admin.relay.is_connected(),
             members: self.members.as_ref().map_err(String::as_str),
             journal: self.journal.entries(),
-            conditions: &proto_bus::conditions::current(),
+            conditions: &runtime::conditions::current(),
             stats_cache: &admin.watcher.stats_cache(),
         })
     }

@@ -13,7 +13,7 @@ use proto::pace::Pace;
 use proto::subject::Address;
 use proto::time::Timestamp;
 use proto::webhook::Webhooks;
-use proto_bus::conditions::{self, of_gateways::WEBHOOKS_NOT_STORED};
+use runtime::conditions::{self, of_gateways::WEBHOOKS_NOT_STORED};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
@@ -95,7 +95,7 @@ impl Announcer {
 async fn announce(tenants: Tenants, relay: Relay, wanted: Arc<Notify>) {
     let (mut snapshot, mut ticks, mut sent) = (
         tenants.view.snapshot.clone(),
-        proto_bus::ticks::every(ANNOUNCE),
+        runtime::ticks::every(ANNOUNCE),
         None,
     );
     loop {

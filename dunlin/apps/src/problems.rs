@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 pub use apps_core::problem::Problem;
 pub(crate) use apps_core::problem::State;
 use proto::condition::Kind;
-use proto_bus::conditions::{self, of_gateways};
+use runtime::conditions::{self, of_gateways};
 
 use crate::ListedApp;
 

@@ -6,7 +6,7 @@ use proto::codec;
 use proto::parts::{self, Parts};
 use proto::senders::OwnCluster;
 use proto::subject::{Address, ClusterName, Subject};
-use proto_bus::{BusHandle, Subscription};
+use runtime::{BusHandle, Subscription};
 use serde::Serialize;
 use tokio::sync::watch;
 

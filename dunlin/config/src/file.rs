@@ -61,7 +61,7 @@ pub(crate) type Contradiction = (String, String);
 
 /// Reads a text file in any Unicode encoding.
 pub fn read_text(path: &Path) -> Result<String, String> {
-    let bytes = proto_bus::permissions::read(path).map_err(|error| error.to_string())?;
+    let bytes = runtime::permissions::read(path).map_err(|error| error.to_string())?;
     let text = proto::text::decode(&bytes).map_err(|error| error.to_string())?;
     Ok(text.into_owned())
 }

@@ -8,7 +8,7 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use proto_bus::files::WatchedFiles;
+use runtime::files::WatchedFiles;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 

@@ -27,7 +27,7 @@ pub struct Instance {
     pub redis: Address,
     pub listen: SocketAddr,
     pub log_level: &'static str,
-    pub(super) trust: proto_bus::outgoing::Trust,
+    pub(super) trust: runtime::outgoing::Trust,
 }
 
 struct Variables(BTreeMap<String, String>);

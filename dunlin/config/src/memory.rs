@@ -4,7 +4,7 @@ use std::path::Path;
 
 use config_core::memory::{self, Limit};
 use gateway::core::memory::Shares;
-use proto_bus::conditions::{self, of_processes::MEMORY_BUDGET_TOO_HIGH};
+use runtime::conditions::{self, of_processes::MEMORY_BUDGET_TOO_HIGH};
 
 use super::file::File;
 
@@ -14,7 +14,7 @@ const MIB: usize = 1_024 * 1_024;
 pub fn read_limit(stated: Option<usize>) -> Option<Limit> {
     let read = |path: &Path| Some(String::from_utf8_lossy(&std::fs::read(path).ok()?).into_owned());
     let stated = stated.filter(|bytes| *bytes > 0);
-    memory::limit(stated, proto_bus::system::machine_memory(), read)
+    memory::limit(stated, runtime::system::machine_memory(), read)
 }
 
 /// The memory of a server with channels.

@@ -4,7 +4,7 @@ use rustix::process::{Resource, getrlimit};
 
 /// Raises the limit of open files, and returns it. `None` means unlimited.
 pub fn raise_limit() -> Option<u64> {
-    if let Err(error) = proto_bus::system::raise_file_limit() {
+    if let Err(error) = runtime::system::raise_file_limit() {
         tracing::warn!(%error, "could not raise the limit of open files");
     }
     getrlimit(Resource::Nofile).current

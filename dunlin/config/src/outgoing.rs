@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use node::Proxies;
-use proto_bus::outgoing::Trust;
+use runtime::outgoing::Trust;
 
 use super::{Server, environment};
 

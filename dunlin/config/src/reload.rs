@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use proto_bus::conditions;
-use proto_bus::conditions::of_processes::{CONFIG_REJECTED, RESTART_NEEDED};
+use runtime::conditions;
+use runtime::conditions::of_processes::{CONFIG_REJECTED, RESTART_NEEDED};
 use serde_json::Value;
 
 use super::app::AppConfig;

@@ -11,7 +11,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use clap::ValueEnum;
 use proto::app::Secret;
-use proto_bus::conditions::{self, of_processes::TOKEN_FILE_REJECTED};
+use runtime::conditions::{self, of_processes::TOKEN_FILE_REJECTED};
 use sha2::{Digest, Sha256};
 
 use crate::file::read_text;

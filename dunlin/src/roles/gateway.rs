@@ -14,7 +14,7 @@ use gateway::core::drain::Pace;
 use gateway::{Gateway, Limits, Mode, OutboxLimits};
 use proto::id::{AppId, GatewayRef};
 use proto::namespace::Namespaces;
-use proto_bus::conditions::{self, of_gateways::SEND_BUFFER_CUT};
+use runtime::conditions::{self, of_gateways::SEND_BUFFER_CUT};
 use tokio::sync::watch;
 
 use super::{Host, bug, mastodon};
@@ -149,7 +149,7 @@ fn log_limits(limits: &Limits, outbox: &OutboxLimits) {
         in_flight_bytes_max = limits.shares.in_flight_bytes,
         "limits of the gateway"
     );
-    if let Some(limit) = proto_bus::system::send_buffer_cut(send_buffer_bytes) {
+    if let Some(limit) = runtime::system::send_buffer_cut(send_buffer_bytes) {
         let cause = format!("{limit}, and the setting is {send_buffer_bytes}");
         conditions::raise(SEND_BUFFER_CUT, "", cause);
     }

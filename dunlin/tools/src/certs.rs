@@ -13,11 +13,11 @@ use dunlin_config::node_name;
 use proto::app::Secret;
 use proto::id::NodeId;
 use proto::time::UnixTime;
-use proto_bus::pem::{self, Contents, Identity};
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose,
 };
+use runtime::pem::{self, Contents, Identity};
 use rustls::RootCertStore;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier;

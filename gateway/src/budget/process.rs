@@ -42,7 +42,7 @@ impl Budget {
             let (mut overhead, mut closed_at) = (self.part(0), Instant::now());
             while closed_at.elapsed() < CALM {
                 if let Some(limit) = process.limit
-                    && let Some(resident) = proto_bus::system::resident_bytes()
+                    && let Some(resident) = runtime::system::resident_bytes()
                 {
                     overhead.set(self.pressure().overhead(overhead.bytes, resident, limit));
                 }

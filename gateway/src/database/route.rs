@@ -3,8 +3,8 @@
 use std::io;
 use std::path::PathBuf;
 
-use proto_bus::outgoing::{Authorities, ClientCertificate, Tls, Verification};
-use proto_bus::system::PrivateFile;
+use runtime::outgoing::{Authorities, ClientCertificate, Tls, Verification};
+use runtime::system::PrivateFile;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use proto_bus::system::SocketFolder;
+use runtime::system::SocketFolder;
 use tokio::io::{AsyncWriteExt, copy, sink, split};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::task::JoinHandle;
@@ -113,7 +113,7 @@ async fn serve(mut driver: UnixStream, route: &Route, protocol: &Protocol) {
 }
 
 fn explain(error: &io::Error) -> String {
-    proto_bus::outgoing::explain(error).unwrap_or_else(|| match error.kind() {
+    runtime::outgoing::explain(error).unwrap_or_else(|| match error.kind() {
         io::ErrorKind::UnexpectedEof => {
             "the server has closed the connection before the login".into()
         }

@@ -9,7 +9,7 @@ use proto::message::{Message, Request, Requests};
 use proto::rules::NamespaceRules;
 use proto::senders::OwnCluster;
 use proto::subject::{Address, ClusterName, Subject};
-use proto_bus::{BusHandle, Switcher};
+use runtime::{BusHandle, Switcher};
 use tokio::sync::watch;
 
 use crate::metrics::Metrics;

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use proto::app::Apps;
 use proto::time::{Timestamp, UnixTime};
-use proto_bus::conditions;
-use proto_bus::conditions::of_gateways::{REVOCATIONS_LOST, REVOCATIONS_UNKNOWN};
+use runtime::conditions;
+use runtime::conditions::of_gateways::{REVOCATIONS_LOST, REVOCATIONS_UNKNOWN};
 use tokio::sync::watch;
 
 use crate::core::edge::Edge;

@@ -13,8 +13,8 @@ use proto::senders::{OwnCluster, Senders};
 use proto::split::Split;
 use proto::subject::{Address, Subject};
 use proto::time::Timestamp;
-use proto_bus::conditions::{self, of_gateways::NO_SHARD_MAP};
-use proto_bus::{BusHandle, Subscription, Switcher};
+use runtime::conditions::{self, of_gateways::NO_SHARD_MAP};
+use runtime::{BusHandle, Subscription, Switcher};
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 

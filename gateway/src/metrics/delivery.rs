@@ -1,7 +1,7 @@
 //! Metrics of the way of publications from the workers to the sockets.
 
 use prometheus::{Histogram, HistogramOpts, HistogramVec, IntCounter, IntGauge};
-use proto_bus::lag;
+use runtime::lag;
 
 use super::Registrar;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use prometheus::IntCounterVec;
 use proto::id::NodeId;
-use proto_bus::conditions::{
+use runtime::conditions::{
     self,
     of_probes::{PROBES_FAIL, PROBES_SLOW},
 };

@@ -58,9 +58,8 @@ impl BoundSocket {
             fs::set_permissions(path, Permissions::from_mode(0o666))?;
             Ok(Self::Unix(listener))
         };
-        bind().map_err(|error| {
-            Error::Socket(path.into(), proto_bus::permissions::explain(path, error))
-        })
+        bind()
+            .map_err(|error| Error::Socket(path.into(), runtime::permissions::explain(path, error)))
     }
 
     pub(crate) fn address(&self) -> Option<SocketAddr> {

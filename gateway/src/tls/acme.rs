@@ -10,11 +10,11 @@ use std::path::PathBuf;
 use instant_acme::CertificateIdentifier;
 use proto::condition::Kind;
 use proto::time::{Timestamp, UnixTime};
-use proto_bus::conditions;
-use proto_bus::conditions::of_gateways::{
+use runtime::conditions;
+use runtime::conditions::of_gateways::{
     ACME_CERTIFICATE_MISSING, ACME_CERTIFICATE_PENDING, ACME_RENEWAL_FAILS,
 };
-use proto_bus::outgoing::http::Proxies;
+use runtime::outgoing::http::Proxies;
 
 use super::{Certificates, REVIEW_EVERY};
 pub use crate::core::acme::CHECKED_PORT;
@@ -52,7 +52,7 @@ pub struct Config {
 pub enum Error {
     /// The file of authorities cannot be used.
     #[error("acme_ca: {0}")]
-    Ca(proto_bus::outgoing::Error),
+    Ca(runtime::outgoing::Error),
     /// Each restart would order again, until the authority refuses it for days.
     #[error("no certificate is ordered, because it could not be stored in {}: {why}", folder.display())]
     Store {

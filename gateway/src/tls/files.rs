@@ -3,13 +3,13 @@
 use std::path::PathBuf;
 
 use proto::time::UnixTime;
-use proto_bus::conditions;
-use proto_bus::conditions::of_gateways::{
+use runtime::conditions;
+use runtime::conditions::of_gateways::{
     CLIENT_PORT_CERTIFICATE_INVALID, CLIENT_PORT_CERTIFICATE_REJECTED,
 };
-use proto_bus::conditions::of_processes::CERTIFICATE_EXPIRES_SOON;
-use proto_bus::files::WatchedFiles;
-use proto_bus::pem::{Contents, Identity, renewal_due, validity_problem};
+use runtime::conditions::of_processes::CERTIFICATE_EXPIRES_SOON;
+use runtime::files::WatchedFiles;
+use runtime::pem::{Contents, Identity, renewal_due, validity_problem};
 use rustls::crypto::ring::default_provider;
 use rustls::sign::CertifiedKey;
 
@@ -51,7 +51,7 @@ pub enum Error {
 impl Files {
     fn read(&self) -> Result<CertifiedKey, Error> {
         let contents = |file: &PathBuf| {
-            let bytes = proto_bus::permissions::read(file).map_err(|why| why.to_string())?;
+            let bytes = runtime::permissions::read(file).map_err(|why| why.to_string())?;
             Contents::read(&bytes).map_err(|why| why.to_string())
         };
         let unreadable = |what, file: &PathBuf, why: String| Error::Unreadable {

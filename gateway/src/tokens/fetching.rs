@@ -11,11 +11,11 @@ use proto::app::Apps;
 use proto::app::issuer::Keys;
 use proto::time::UnixTime;
 use proto::webhook::masking;
-use proto_bus::conditions::{
+use runtime::conditions::{
     self,
     of_gateways::{KEYS_MISSING, KEYS_STALE},
 };
-use proto_bus::outgoing::http::Client;
+use runtime::outgoing::http::Client;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{sleep, sleep_until, timeout};

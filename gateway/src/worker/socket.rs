@@ -7,7 +7,7 @@ use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::Duration;
 
-use proto_bus::system;
+use runtime::system;
 use rustix::net::sockopt;
 use socket2::SockRef;
 use tokio::io::Interest;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use proto::shard::ShardId;
 use proto::time::Timestamp;
-use proto_bus::conditions::{self, of_nodes};
+use runtime::conditions::{self, of_nodes};
 use tokio::sync::{oneshot, watch};
 
 use super::{GROUP_BYTES, Log, Segments};

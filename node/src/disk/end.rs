@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use proto_bus::conditions::{self, of_nodes};
+use runtime::conditions::{self, of_nodes};
 
 use crate::core::disk::format::end::EndMark;
 use crate::directory;
@@ -47,7 +47,7 @@ impl EndFile {
         let error = self.overwrite(mark).err();
         if std::mem::replace(&mut self.has_failed, error.is_some()) != error.is_some() {
             let cause = error.map(|error| {
-                let error = proto_bus::permissions::explain(&self.path, error);
+                let error = runtime::permissions::explain(&self.path, error);
                 format!("{error}; the next start may not notice a lost end of the log")
             });
             conditions::set(

@@ -6,7 +6,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use proto::time::Timestamp;
-use proto_bus::conditions::{self, of_nodes};
+use runtime::conditions::{self, of_nodes};
 use tokio::time::{sleep, timeout};
 
 use super::Log;

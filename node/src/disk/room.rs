@@ -10,7 +10,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use proto_bus::system::allocate;
+use runtime::system::allocate;
 use rustix::io::Errno;
 
 const SPARE_BYTES: u64 = 16 * 1_024 * 1_024;

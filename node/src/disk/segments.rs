@@ -12,7 +12,7 @@ use proto::format::Format;
 use proto::id::NodeId;
 use proto::namespace::Namespaces;
 use proto::time::{Timestamp, UnixTime};
-use proto_bus::conditions::{self, of_nodes};
+use runtime::conditions::{self, of_nodes};
 use rustix::fs::statvfs;
 
 use super::end::EndFile;
@@ -88,7 +88,7 @@ impl Segments {
         };
         let failed = |file: &Path, error: io::Error| Error::Log {
             file: file.display().to_string(),
-            problem: proto_bus::permissions::explain(file, error).to_string(),
+            problem: runtime::permissions::explain(file, error).to_string(),
         };
         let numbers = log.numbers().map_err(|error| failed(&log.folder, error))?;
         let end_path = log.end_file.path.clone();
@@ -319,7 +319,7 @@ impl Segments {
             self.spare.renew()?;
         }
         if last.reserved < last.length + RESERVE_BYTES {
-            proto_bus::system::allocate(&last.file, last.length, 2 * RESERVE_BYTES)?;
+            runtime::system::allocate(&last.file, last.length, 2 * RESERVE_BYTES)?;
             last.reserved = last.length + 2 * RESERVE_BYTES;
         }
         Ok(())

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use proto::id::Incarnation;
 use proto::time::UnixTime;
-use proto_bus::conditions::{self, of_nodes};
+use runtime::conditions::{self, of_nodes};
 use tokio::sync::watch;
 
 use super::progress::Progress;
@@ -98,7 +98,7 @@ impl Writer {
         let mut attempts = 1;
         loop {
             match act(self)
-                .map_err(|error| proto_bus::permissions::explain(self.segments.folder(), error))
+                .map_err(|error| runtime::permissions::explain(self.segments.folder(), error))
             {
                 Ok(()) => return Ok(None),
                 Err(error) if room::is_shortage(&error) => return Ok(Some(error)),

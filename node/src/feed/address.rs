@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::{Arc, Once};
 
-use proto_bus::outgoing::Tls;
+use runtime::outgoing::Tls;
 
 /// Where Redis is.
 #[derive(Clone)]

@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use proto::shard::ShardId;
-use proto_bus::conditions::{self, of_nodes};
+use runtime::conditions::{self, of_nodes};
 
 use crate::core::feed::{Cause, Input};
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use proto_bus::conditions::{self, of_nodes};
+use runtime::conditions::{self, of_nodes};
 
 use super::link::STALL_TIMEOUT;
 

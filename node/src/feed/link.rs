@@ -6,8 +6,8 @@
 use std::time::Duration;
 use std::{fmt, io};
 
-use proto_bus::outgoing::explain;
 use redis::{Cmd, FromRedisValue, Msg, RedisError, Value, cmd};
+use runtime::outgoing::explain;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, ReadHalf, WriteHalf};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;

@@ -1,8 +1,8 @@
 //! The first commands of a link. As with ioredis, which Mastodon's server uses, a login that
 //! the server does not need is no error.
 
-use proto_bus::conditions::{self, of_nodes};
 use redis::cmd;
+use runtime::conditions::{self, of_nodes};
 
 use super::address::{Login, Server};
 use super::link::{Error, Link};

@@ -9,8 +9,8 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use proto_bus::conditions::{self, of_nodes};
 use redis::cmd;
+use runtime::conditions::{self, of_nodes};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::sleep;

@@ -41,6 +41,6 @@ async fn tcp(host: &str, port: u16) -> io::Result<TcpStream> {
     sockopt::set_tcp_keepidle(&socket, PROBE)?;
     sockopt::set_tcp_keepintvl(&socket, PROBE)?;
     sockopt::set_tcp_keepcnt(&socket, (UNREACHABLE.as_secs() / PROBE.as_secs()) as u32)?;
-    proto_bus::system::set_user_timeout(&socket, UNREACHABLE)?;
+    runtime::system::set_user_timeout(&socket, UNREACHABLE)?;
     Ok(socket)
 }

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use proto::id::NodeId;
 use proto::time::UnixTime;
-use proto_bus::conditions::{self, of_nodes};
-use proto_bus::files::WatchedFiles;
+use runtime::conditions::{self, of_nodes};
+use runtime::files::WatchedFiles;
 use tokio::sync::watch;
 
 use crate::metrics::ClusterMetrics;
@@ -25,7 +25,7 @@ pub(super) struct Certificates {
     files: WatchedFiles,
     metrics: Arc<ClusterMetrics>,
     /// Of the certificate in use.
-    expires: Option<proto_bus::pem::Expiry>,
+    expires: Option<runtime::pem::Expiry>,
 }
 
 impl Certificates {
@@ -62,7 +62,7 @@ impl Certificates {
     pub(super) async fn keep_fresh(mut self, peers: Peers, mut shutdown: watch::Receiver<bool>) {
         let [ok, failed] = self.metrics.certificate_reloads.clone();
         let directory = self.directory.display().to_string();
-        let mut checks = proto_bus::ticks::every(CHECK);
+        let mut checks = runtime::ticks::every(CHECK);
         loop {
             conditions::set(
                 of_nodes::NODE_CERTIFICATE_EXPIRES,

@@ -102,7 +102,7 @@ impl Membership {
 
     async fn follow_stop(&self, node: &NodeRef, mut report: impl FnMut(Stage)) {
         let mut stop = Stop::new(node.clone(), self.host.raft_id());
-        let mut tick = proto_bus::ticks::every(TICK);
+        let mut tick = runtime::ticks::every(TICK);
         let mut stage = Stage::HandingOver;
         while matches!(stage, Stage::HandingOver | Stage::VoteNeeded)
             && let Some(consensus) = self.host.consensus()

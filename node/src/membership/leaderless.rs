@@ -1,7 +1,7 @@
 //! Reports that a node has lost its leader for longer than an election takes.
 
 use proto::time::Timestamp;
-use proto_bus::conditions::{self, of_nodes};
+use runtime::conditions::{self, of_nodes};
 
 use crate::core::cluster::lease::NODE_LEASE;
 use crate::core::cluster::raft_status::RaftStatus;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use proto::id::NodeRef;
 use proto::time::Timestamp;
-use proto_bus::ticks::{self, Ticker};
+use runtime::ticks::{self, Ticker};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 

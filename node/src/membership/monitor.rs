@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use proto::id::NodeRef;
 use proto::time::Timestamp;
-use proto_bus::ticks;
+use runtime::ticks;
 
 use crate::core::cluster::detection::stalls::{Health, SLOW_SYNC};
 use crate::core::cluster::detection::{BeatContent, Cause};

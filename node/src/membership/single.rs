@@ -10,7 +10,7 @@ use proto::id::{ClusterUuid, GatewayRef, Incarnation};
 use proto::namespace::Namespaces;
 use proto::random;
 use proto::time::UnixTime;
-use proto_bus::conditions::{self, of_nodes};
+use runtime::conditions::{self, of_nodes};
 use serde::{Deserialize, Serialize};
 
 use super::Error;

@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use proto::id::NodeId;
-use proto_bus::pem::{Contents, Identity, expiry};
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
+use runtime::pem::{Contents, Identity, expiry};
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::CryptoProvider;
@@ -52,7 +52,7 @@ pub(crate) struct Tls {
     pub(crate) client: quinn::ClientConfig,
     pub(crate) server: quinn::ServerConfig,
     /// When the node's certificate expires.
-    pub(crate) expires: Option<proto_bus::pem::Expiry>,
+    pub(crate) expires: Option<runtime::pem::Expiry>,
 }
 
 /// The authorities, of which there may be several in the file.
@@ -133,7 +133,7 @@ fn file_problem(file: &Path, error: &dyn std::fmt::Display) -> Error {
 }
 
 fn contents(file: &Path) -> Result<Contents, Error> {
-    let bytes = proto_bus::permissions::read(file).map_err(|error| file_problem(file, &error))?;
+    let bytes = runtime::permissions::read(file).map_err(|error| file_problem(file, &error))?;
     Contents::read(&bytes).map_err(|error| file_problem(file, &error))
 }
 

@@ -15,7 +15,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use openraft::{StoredMembership, Vote};
 use proto::time::Timestamp;
-use proto_bus::ticks::{self, Ticker};
+use runtime::ticks::{self, Ticker};
 use tokio::time::sleep;
 
 use super::network::KEEP_ALIVE_PACE;

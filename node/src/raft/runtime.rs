@@ -11,7 +11,7 @@
 use std::time::Duration;
 
 use openraft::{AsyncRuntime, OptionalSend, TokioRuntime};
-use proto_bus::ticks;
+use runtime::ticks;
 
 use super::network::CALL;
 

@@ -101,7 +101,7 @@ impl Store {
     /// When the file of a data directory was created, which a copy of it does not keep. `None`: the
     /// file system does not record that.
     pub(crate) fn created_at(directory: &Path) -> Option<(i64, u32)> {
-        proto_bus::system::created_at(&directory.join(FILE))
+        runtime::system::created_at(&directory.join(FILE))
     }
 
     /// Opens a data directory, or creates it.
@@ -113,7 +113,7 @@ impl Store {
         let file = path.display().to_string();
         let io = |error: std::io::Error| Error::Io {
             file: file.clone(),
-            problem: proto_bus::permissions::explain(&path, error).to_string(),
+            problem: runtime::permissions::explain(&path, error).to_string(),
         };
         directory::create(directory).map_err(io)?;
         match fs::metadata(&path) {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use proto::time::Timestamp;
-use proto_bus::conditions::{self, of_nodes};
+use runtime::conditions::{self, of_nodes};
 
 use crate::core::cluster::lease::ROUND_TRIP_MAX;
 use crate::core::shard::replication::Leases;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use proto::id::AppId;
 use proto::webhook::EndpointInfo;
-use proto_bus::conditions::{self, of_nodes};
+use runtime::conditions::{self, of_nodes};
 
 /// An endpoint that accepts requests is too slow when a job has waited this long.
 const LATE: Duration = Duration::from_secs(300);

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use hyper::header::CONTENT_TYPE;
 use proto::time::UnixTime;
 use proto::webhook::Response;
-use proto_bus::outgoing::http::{Answer, Client, Proxies, cause, retry_after};
+use runtime::outgoing::http::{Answer, Client, Proxies, cause, retry_after};
 
 use super::answer;
 use crate::core::webhooks::dispatcher::Request;

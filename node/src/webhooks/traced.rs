@@ -2,7 +2,7 @@
 
 use proto::console::{Event, Kind};
 use proto::webhook::Response;
-use proto_bus::traces::SharedTraces;
+use runtime::traces::SharedTraces;
 
 use crate::core::webhooks::ChannelEvent;
 use crate::core::webhooks::dispatcher::Request;

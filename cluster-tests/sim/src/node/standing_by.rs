@@ -28,7 +28,7 @@ use crate::mistakes::Mistake;
 use crate::trace::{Fact, Process, Trace};
 use crate::workload::{self, order_of};
 
-/// For how long traffic or trouble keeps the timers fast, as in `proto_bus::ticks`.
+/// For how long traffic or trouble keeps the timers fast, as in `runtime::ticks`.
 const MARK: Duration = Duration::from_secs(1);
 
 /// The pace of a node's timers.

@@ -1,5 +1,5 @@
 //! A bus of two servers without their route, and the processes that switch between them, as
-//! `proto/bus/src/switching.rs` drives the rule.
+//! `proto/runtime/src/switching.rs` drives the rule.
 
 use std::collections::BTreeSet;
 

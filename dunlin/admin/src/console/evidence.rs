@@ -22,7 +22,7 @@ use proto::inspection::{Answer, Question};
 use proto::message::{QueryAnswer, QueryKind};
 use proto::namespace::Namespaces;
 use proto::time::UnixTime;
-use proto_bus::conditions::{self, of_nodes};
+use runtime::conditions::{self, of_nodes};
 use serde_json::json;
 
 use crate::admin_requests::GatewayHandles;

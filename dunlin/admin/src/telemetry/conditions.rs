@@ -1,9 +1,9 @@
-//! The metric of the [conditions](proto_bus::conditions) of this process.
+//! The metric of the [conditions](runtime::conditions) of this process.
 
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 use prometheus::{IntGaugeVec, Opts};
-use proto_bus::conditions;
+use runtime::conditions;
 
 pub(super) struct Conditions(IntGaugeVec);
 

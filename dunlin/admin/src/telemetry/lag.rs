@@ -7,7 +7,7 @@ use admin_core::stats::meter::Window;
 use prometheus::proto::{Gauge, Metric, MetricFamily, MetricType};
 use prometheus::{HistogramOpts, HistogramVec, Registry};
 use proto::time::Timestamp;
-use proto_bus::lag::{self, BUCKETS, METRIC, Probe};
+use runtime::lag::{self, BUCKETS, METRIC, Probe};
 
 /// The histogram with all measurements.
 pub(super) const NAME: &str = METRIC.0;

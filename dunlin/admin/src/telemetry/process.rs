@@ -50,7 +50,7 @@ fn standard() -> impl Fn() -> Vec<MetricFamily> {
 #[cfg(any(not(target_os = "linux"), dunlin_portable))]
 fn standard() -> impl Fn() -> Vec<MetricFamily> {
     let read = || {
-        let usage = proto_bus::system::usage(std::process::id()).ok()?;
+        let usage = runtime::system::usage(std::process::id()).ok()?;
         let help = "Total user and system CPU time spent in seconds.";
         let cpu = prometheus::Counter::new("process_cpu_seconds_total", help).ok()?;
         cpu.inc_by(usage.cpu_s);

@@ -7,7 +7,7 @@ use clap::Arg;
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 use proto::app::Secret;
 use proto::subject::ClusterName;
-use proto_bus::{BusHandle, NatsBus, NatsOptions};
+use runtime::{BusHandle, NatsBus, NatsOptions};
 
 use crate::address::BusServers;
 use crate::app::MaskedSecret;

@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use proto_bus::outgoing::{Authorities, ClientCertificate, Tls, Verification};
+use runtime::outgoing::{Authorities, ClientCertificate, Tls, Verification};
 
 /// What the settings for one kind of server say about TLS.
 #[derive(Clone, Default)]

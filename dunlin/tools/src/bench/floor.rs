@@ -77,7 +77,7 @@ pub(super) fn measure(rounds: Rounds, mut progress: impl FnMut(u64)) -> anyhow::
     }
     let frame = vec![b'x'; rounds.size];
     let pid = std::process::id();
-    let before = proto_bus::system::usage(pid)?;
+    let before = runtime::system::usage(pid)?;
     let began = Instant::now();
     let mut sends = 0;
     for round in 0..rounds.rounds {
@@ -94,7 +94,7 @@ pub(super) fn measure(rounds: Rounds, mut progress: impl FnMut(u64)) -> anyhow::
         }
         progress(round + 1);
     }
-    let after = proto_bus::system::usage(pid)?;
+    let after = runtime::system::usage(pid)?;
     Ok(Floor {
         sends,
         rounds: rounds.rounds,

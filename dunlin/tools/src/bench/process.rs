@@ -5,8 +5,8 @@ use std::net::Ipv4Addr;
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 
 use anyhow::{Context, anyhow};
-pub(super) use proto_bus::system::{Usage, open_files};
-use proto_bus::system::{command_line, peers_of, usage};
+pub(super) use runtime::system::{Usage, open_files};
+use runtime::system::{command_line, peers_of, usage};
 
 /// The sum of several processes, or `None` without any.
 pub(super) fn usage_of_all(pids: &[u32]) -> anyhow::Result<Option<Usage>> {

@@ -23,7 +23,7 @@ use proto::content::Content;
 use proto::id::{AppId, GatewayRef, Incarnation};
 use proto::namespace::Namespaces;
 use proto::time::UnixTime;
-use proto_bus::BusHandle;
+use runtime::BusHandle;
 use tokio::sync::watch;
 use tokio::task::{JoinSet, LocalSet};
 

@@ -274,7 +274,7 @@ pub(super) fn source(opener: &Opener<'_>, number: usize) -> Option<SocketAddr> {
     let last = 1 + (number / PER_ADDRESS % 250) as u8;
     let address = SocketAddr::from((Ipv4Addr::new(127, 0, network, last), 0));
     let is_local = opener.address.is_ipv4() && opener.address.ip().is_loopback();
-    (is_local && proto_bus::system::HAS_LOOPBACK_NETWORK).then_some(address)
+    (is_local && runtime::system::HAS_LOOPBACK_NETWORK).then_some(address)
 }
 
 /// Opens a connection with several attempts, because a busy server may refuse it.

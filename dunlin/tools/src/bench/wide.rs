@@ -27,7 +27,7 @@ use proto::message::{Message, Request, Requests};
 use proto::payload::PayloadLimit;
 use proto::subject::{Address, ClusterName, Subject};
 use proto::time::{Timestamp, UnixTime};
-use proto_bus::{BusHandle, Subscription};
+use runtime::{BusHandle, Subscription};
 use tokio::task::{JoinSet, LocalSet};
 
 use super::bus::BusOptions;

@@ -166,7 +166,7 @@ fn temporary_path(file: &Path) -> PathBuf {
 }
 
 fn could_not_write(file: &Path, error: std::io::Error) -> Failure {
-    let error = proto_bus::permissions::explain(file, error);
+    let error = runtime::permissions::explain(file, error);
     Exit::Io.because(format!("could not write {}: {error}", file.display()))
 }
 

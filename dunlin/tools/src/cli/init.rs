@@ -30,7 +30,7 @@ pub fn run(Options { file }: &Options) -> Result<(), Failure> {
                 )
             }
             _ => {
-                let error = proto_bus::permissions::explain(file, error);
+                let error = runtime::permissions::explain(file, error);
                 format!("could not write {shown}: {error}")
             }
         })

@@ -152,7 +152,7 @@ fn append(file: &PathBuf, line: &str) -> anyhow::Result<()> {
     let mut open = OpenOptions::new();
     open.create(true).append(true);
     std::os::unix::fs::OpenOptionsExt::mode(&mut open, 0o600);
-    let explain = |error| proto_bus::permissions::explain(file, error);
+    let explain = |error| runtime::permissions::explain(file, error);
     let mut open = open.open(file).map_err(explain).with_context(context)?;
     // The last line may have no line end.
     let text = std::fs::read_to_string(file)

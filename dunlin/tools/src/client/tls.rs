@@ -3,7 +3,7 @@
 use std::io::{self, ErrorKind};
 use std::sync::{Arc, LazyLock, Once};
 
-use proto_bus::outgoing::{Authorities, Tls, TlsStream, Verification, explain};
+use runtime::outgoing::{Authorities, Tls, TlsStream, Verification, explain};
 use rustls::NamedGroup;
 use rustls::client::Resumption;
 use rustls::pki_types::ServerName;

@@ -14,7 +14,7 @@ use proto::message::{Message, NodeBeat, Replies, Reply};
 use proto::namespace::Namespaces;
 use proto::shard::ShardMap;
 use proto::subject::{Address, Subject};
-use proto_bus::{BusHandle, MemoryBus};
+use runtime::{BusHandle, MemoryBus};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio_tungstenite::tungstenite::Message as Frame;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use proto_bus::conditions::{self, of_gateways::POSTGRES_FAILS};
+use runtime::conditions::{self, of_gateways::POSTGRES_FAILS};
 use serde::de::DeserializeOwned;
 use sqlx::postgres::{PgPoolOptions, PgRow};
 use sqlx::{AssertSqlSafe, Connection, PgConnection, PgPool, Row};

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proto::time::Timestamp;
-use proto_bus::conditions::{self, of_gateways::TOKENS_UNCHECKED};
+use runtime::conditions::{self, of_gateways::TOKENS_UNCHECKED};
 use tokio::sync::mpsc;
 
 use super::Metrics;
@@ -80,7 +80,7 @@ impl TokenChecker {
 
 impl Task {
     async fn run(mut self, mut mailbox: mpsc::UnboundedReceiver<Mail>) {
-        let mut tick = proto_bus::ticks::every(TICK);
+        let mut tick = runtime::ticks::every(TICK);
         while !mailbox.is_closed() {
             tick.tick().await;
             while let Ok(mail) = mailbox.try_recv() {

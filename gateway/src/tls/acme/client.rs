@@ -12,8 +12,8 @@ use hyper_util::client::legacy;
 use hyper_util::rt::TokioExecutor;
 use instant_acme::{BodyWrapper, BytesResponse, HttpClient, Problem};
 use proto::time::UnixTime;
-use proto_bus::outgoing::http::{Connector, Proxies, cause, retry_after};
-use proto_bus::outgoing::{self, Authorities, Tls, Verification};
+use runtime::outgoing::http::{Connector, Proxies, cause, retry_after};
+use runtime::outgoing::{self, Authorities, Tls, Verification};
 
 use super::Config;
 use crate::core::acme::{Cause, Failure};

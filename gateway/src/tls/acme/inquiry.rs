@@ -3,8 +3,8 @@
 use hyper::header::DATE;
 use instant_acme::CertificateIdentifier;
 use proto::time::UnixTime;
-use proto_bus::outgoing::http::retry_after;
-use proto_bus::pem::unix_time;
+use runtime::outgoing::http::retry_after;
+use runtime::pem::unix_time;
 use serde_json::Value;
 use time::OffsetDateTime;
 use time::format_description::well_known::{Rfc2822, Rfc3339};

@@ -10,9 +10,9 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use instant_acme::{CertificateIdentifier, Key};
-use proto_bus::conditions::{self, of_gateways::ACME_FILE_NOT_STORED};
-use proto_bus::pem::{Contents, Identity, unix_time};
-use proto_bus::{directory, permissions};
+use runtime::conditions::{self, of_gateways::ACME_FILE_NOT_STORED};
+use runtime::pem::{Contents, Identity, unix_time};
+use runtime::{directory, permissions};
 use rustls::crypto::ring::default_provider;
 use rustls::pki_types::{Der, PrivateKeyDer};
 use rustls::sign::CertifiedKey;

@@ -9,7 +9,7 @@ use dunlin_config::exit::{Exit, Failure};
 use dunlin_config::{Dev, outgoing};
 use gateway::core::token::{self, Error, Grant, Purpose};
 use proto::app::App;
-use proto_bus::outgoing::http::Client;
+use runtime::outgoing::http::Client;
 
 use super::now;
 use crate::cli::{AppOption, runtime};

@@ -11,8 +11,8 @@ use std::task::Poll;
 use std::time::Instant;
 
 use futures_util::future::BoxFuture;
-use proto_bus::ticks;
 use quinn::{AsyncTimer, AsyncUdpSocket, TokioRuntime};
+use runtime::ticks;
 
 #[derive(Debug)]
 pub(super) struct Runtime;
