@@ -81,11 +81,14 @@ pub struct Kind {
     pub grace: Duration,
     /// How well it explains a problem.
     pub depth: Depth,
+    /// Whether its causes can have secrets or contents, so that a support bundle leaves them out.
+    pub is_quoting: bool,
 }
 
 impl Kind {
-    /// A kind that is shown at once, and has the general alert.
-    pub const fn new(
+    /// A kind whose causes have only Dunlin's own words, names and numbers. It is shown at once, and has
+    /// the general alert.
+    pub const fn plain(
         name: &'static str,
         impact: Impact,
         depth: Depth,
@@ -100,6 +103,21 @@ impl Kind {
             alert: None,
             grace: Duration::ZERO,
             depth,
+            is_quoting: false,
+        }
+    }
+
+    /// A kind whose causes can quote a file, a row of a table, an event or a backend's answer.
+    pub const fn quoting(
+        name: &'static str,
+        impact: Impact,
+        depth: Depth,
+        summary: &'static str,
+        step: &'static str,
+    ) -> Self {
+        Self {
+            is_quoting: true,
+            ..Self::plain(name, impact, depth, summary, step)
         }
     }
 

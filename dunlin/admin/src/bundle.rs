@@ -13,6 +13,7 @@ use axum::response::{IntoResponse, Response};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use proto::inspection::Question;
+use runtime::conditions::is_quoting;
 use serde_json::json;
 use tokio::task::spawn_blocking;
 
@@ -49,8 +50,10 @@ async fn download(State(admin): State<Admin>) -> Result<Response, EarlyResponse>
         }
         admin_requests::ask_all(&admin, peers, AdminRequest::Describe, REPLIES_TIMEOUT).await
     };
-    let (overview, (described, unanswered)) =
-        tokio::join!(admin.with_view(bundle::overview), replies);
+    let (overview, (described, unanswered)) = tokio::join!(
+        admin.with_view(|view| bundle::overview(view, is_quoting)),
+        replies
+    );
     if !admin.relay.is_connected() {
         incomplete = Some("not all processes are known: this one has lost NATS".into());
     }
@@ -64,7 +67,7 @@ async fn download(State(admin): State<Admin>) -> Result<Response, EarlyResponse>
         ("x-dunlin-unanswered", unanswered.len().to_string()),
     ];
     let packing = spawn_blocking(move || {
-        let files = bundle::files(&overview, &described, unanswered, incomplete);
+        let files = bundle::files(&overview, &described, unanswered, incomplete, is_quoting);
         pack(&files, overview.at / 1_000)
     });
     let archive = packing.await.map_err(failed)?.map_err(failed)?;
@@ -88,7 +91,7 @@ pub(super) async fn describe(admin: &Admin) -> Result<Description, Refusal> {
                 .exporter
                 .text(not_ready.is_none(), crate::telemetry::Shards::Shown),
         };
-        description.redacted()
+        description.redacted(is_quoting)
     });
     describing.await.map_err(failed)
 }

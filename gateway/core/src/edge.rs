@@ -15,7 +15,7 @@
 //! | `joins`, `passes`, `querying` | unanswered requests about channels; `following` connects them |
 //! | `allowances` | which of them may bring content |
 //! | `revocations` | the revocations of users, and the leases on them |
-//! | `beats`, `probing`, `asking` | reports to nodes, probes, and questions of operators |
+//! | `beats`, `probing`, `inspect` | reports to nodes, probes, and questions of operators |
 
 use std::collections::BTreeSet;
 use std::ops::Range;

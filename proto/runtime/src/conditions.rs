@@ -43,6 +43,13 @@ pub fn kinds() -> impl Iterator<Item = &'static Kind> {
     .copied()
 }
 
+/// Whether the causes of a condition can have secrets or contents. A kind of a later release may.
+pub fn is_quoting(name: &str) -> bool {
+    kinds()
+        .find(|kind| kind.name == name)
+        .is_none_or(|kind| kind.is_quoting)
+}
+
 /// Raises a condition until it is cleared, or replaces its cause.
 pub fn raise(kind: &'static Kind, subject: &str, cause: impl Display) {
     let cause = cause.to_string();

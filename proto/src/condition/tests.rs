@@ -1,13 +1,13 @@
 use super::*;
 
-const DISK: Kind = Kind::new(
+const DISK: Kind = Kind::plain(
     "disk",
     Impact::Outage,
     Depth::Cause,
     "A disk is full",
     "Free some space.",
 );
-const BUS: Kind = Kind::new(
+const BUS: Kind = Kind::plain(
     "bus",
     Impact::Risk,
     Depth::Cause,

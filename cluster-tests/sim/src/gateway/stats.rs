@@ -12,7 +12,7 @@ use proto::outcome::{CallerId, Operation, Outcome, Refused, Tally, Verdict};
 use proto::time::Timestamp;
 
 /// Stands for the conditions that the shells raise when requests or probes fail, or channels are behind.
-const FAILING: &Kind = &Kind::new(
+const FAILING: &Kind = &Kind::plain(
     "failing",
     Impact::Outage,
     Depth::Symptom,

@@ -4,7 +4,7 @@ use proto::condition::{Depth, Impact, Kind};
 
 kinds! {
     /// A starting gateway has found no node with a shard map.
-    NO_SHARD_MAP = Kind::new(
+    NO_SHARD_MAP = Kind::plain(
         "no_shard_map",
         Impact::Outage,
         Depth::Cause,
@@ -13,7 +13,7 @@ kinds! {
     );
 
     /// A starting gateway has the shard map, and waits for its apps.
-    WAITING_FOR_APPS = Kind::new(
+    WAITING_FOR_APPS = Kind::plain(
         "waiting_for_apps",
         Impact::Risk,
         Depth::Symptom,
@@ -23,7 +23,7 @@ kinds! {
     .grace_s(5);
 
     /// The subject is the address of the key set. Earlier keys are still in use.
-    KEYS_STALE = Kind::new(
+    KEYS_STALE = Kind::plain(
         "keys_stale",
         Impact::Risk,
         Depth::Cause,
@@ -34,7 +34,7 @@ kinds! {
     .alert("DunlinKeysStale");
 
     /// The subject is the address of the key set.
-    KEYS_MISSING = Kind::new(
+    KEYS_MISSING = Kind::plain(
         "keys_missing",
         Impact::Outage,
         Depth::Cause,
@@ -43,7 +43,7 @@ kinds! {
     );
 
     /// The gateway has no lease on the revocations of some shards.
-    REVOCATIONS_UNKNOWN = Kind::new(
+    REVOCATIONS_UNKNOWN = Kind::plain(
         "standings_unknown",
         Impact::Outage,
         Depth::Symptom,
@@ -53,7 +53,7 @@ kinds! {
     .grace_s(3);
 
     /// Owners answer, but the publications that the gateway has missed do not arrive.
-    CHANNELS_BEHIND = Kind::new(
+    CHANNELS_BEHIND = Kind::plain(
         "channels_behind",
         Impact::Outage,
         Depth::Symptom,
@@ -63,7 +63,7 @@ kinds! {
     .grace_s(1);
 
     /// It lasts for an hour.
-    REVOCATIONS_LOST = Kind::new(
+    REVOCATIONS_LOST = Kind::plain(
         "standings_lost",
         Impact::Risk,
         Depth::Cause,
@@ -72,7 +72,7 @@ kinds! {
     );
 
     /// It lasts for an hour after the gateway has started again.
-    NODES_REPLACED = Kind::new(
+    NODES_REPLACED = Kind::plain(
         "nodes_replaced",
         Impact::Risk,
         Depth::Cause,
@@ -81,7 +81,7 @@ kinds! {
     );
 
     /// The subject is the app and the name of the proxy.
-    BACKEND_FAILS = Kind::new(
+    BACKEND_FAILS = Kind::quoting(
         "backend_fails",
         Impact::Risk,
         Depth::Cause,
@@ -90,7 +90,7 @@ kinds! {
     );
 
     /// The subject is the id of their cluster.
-    FOREIGN_NODES = Kind::new(
+    FOREIGN_NODES = Kind::plain(
         "foreign_nodes",
         Impact::Risk,
         Depth::Cause,
@@ -100,7 +100,7 @@ kinds! {
     .alert("DunlinClusterNameTaken");
 
     /// Accepting fails again and again.
-    ACCEPT_FAILS = Kind::new(
+    ACCEPT_FAILS = Kind::plain(
         "accept_fails",
         Impact::Outage,
         Depth::Cause,
@@ -111,7 +111,7 @@ kinds! {
     .grace_s(3);
 
     /// Clients have filled the budget of a gateway lately.
-    BUDGET_EXCEEDED = Kind::new(
+    BUDGET_EXCEEDED = Kind::plain(
         "gateway_memory_full",
         Impact::Risk,
         Depth::Cause,
@@ -120,7 +120,7 @@ kinds! {
     );
 
     /// A channel has more than 10,000 members, and its app states no `listed_max`.
-    LIST_EXCEEDED = Kind::new(
+    LIST_EXCEEDED = Kind::plain(
         "member_list_exceeded",
         Impact::Risk,
         Depth::Cause,
@@ -129,7 +129,7 @@ kinds! {
     );
 
     /// The limit allows fewer clients than `connections_max`.
-    FEW_OPEN_FILES = Kind::new(
+    FEW_OPEN_FILES = Kind::plain(
         "few_open_files",
         Impact::Risk,
         Depth::Cause,
@@ -138,7 +138,7 @@ kinds! {
     );
 
     /// The kernel allows less than `send_buffer_bytes`.
-    SEND_BUFFER_CUT = Kind::new(
+    SEND_BUFFER_CUT = Kind::plain(
         "send_buffer_cut",
         Impact::Risk,
         Depth::Cause,
@@ -147,7 +147,7 @@ kinds! {
     );
 
     /// It has expired, or is not valid yet. The subject is the file.
-    CLIENT_PORT_CERTIFICATE_INVALID = Kind::new(
+    CLIENT_PORT_CERTIFICATE_INVALID = Kind::plain(
         "client_port_certificate_invalid",
         Impact::Outage,
         Depth::Cause,
@@ -157,7 +157,7 @@ kinds! {
     .alert("DunlinCertificateExpires");
 
     /// The files have changed since the start.
-    CLIENT_PORT_CERTIFICATE_REJECTED = Kind::new(
+    CLIENT_PORT_CERTIFICATE_REJECTED = Kind::plain(
         "client_port_certificate_rejected",
         Impact::Risk,
         Depth::Cause,
@@ -167,7 +167,7 @@ kinds! {
     .alert("DunlinCertificateRejected");
 
     /// No order has failed yet. The grace is the usual time of an order.
-    ACME_CERTIFICATE_PENDING = Kind::new(
+    ACME_CERTIFICATE_PENDING = Kind::plain(
         "acme_certificate_pending",
         Impact::Outage,
         Depth::Cause,
@@ -177,7 +177,7 @@ kinds! {
     .grace_s(15);
 
     /// The order has failed, and a domain has no valid certificate.
-    ACME_CERTIFICATE_MISSING = Kind::new(
+    ACME_CERTIFICATE_MISSING = Kind::plain(
         "acme_certificate_missing",
         Impact::Outage,
         Depth::Cause,
@@ -186,7 +186,7 @@ kinds! {
     );
 
     /// The order has failed, but the previous certificate is still valid.
-    ACME_RENEWAL_FAILS = Kind::new(
+    ACME_RENEWAL_FAILS = Kind::plain(
         "acme_renewal_fails",
         Impact::Risk,
         Depth::Cause,
@@ -195,7 +195,7 @@ kinds! {
     );
 
     /// It is used from memory. The subject is the file.
-    ACME_FILE_NOT_STORED = Kind::new(
+    ACME_FILE_NOT_STORED = Kind::plain(
         "acme_file_not_stored",
         Impact::Risk,
         Depth::Cause,
@@ -204,7 +204,7 @@ kinds! {
     );
 
     /// No source has an app.
-    NO_APPS = Kind::new(
+    NO_APPS = Kind::plain(
         "no_apps",
         Impact::Risk,
         Depth::Cause,
@@ -213,7 +213,7 @@ kinds! {
     );
 
     /// An app of a source is not served. The subject is the app.
-    APP_IGNORED = Kind::new(
+    APP_IGNORED = Kind::quoting(
         "app_ignored",
         Impact::Outage,
         Depth::Cause,
@@ -222,7 +222,7 @@ kinds! {
     );
 
     /// An app has become invalid at its source. The subject is the app.
-    APP_OUTDATED = Kind::new(
+    APP_OUTDATED = Kind::quoting(
         "app_outdated",
         Impact::Risk,
         Depth::Cause,
@@ -231,7 +231,7 @@ kinds! {
     );
 
     /// At the leader. The subject is the app, or empty for the namespaces in the gateways' files.
-    APPS_DIFFER = Kind::new(
+    APPS_DIFFER = Kind::plain(
         "apps_differ",
         Impact::PossibleLoss,
         Depth::Cause,
@@ -241,7 +241,7 @@ kinds! {
     .grace_s(25);
 
     /// The subject is the app.
-    BARE_PATHS_CONTESTED = Kind::new(
+    BARE_PATHS_CONTESTED = Kind::plain(
         "bare_paths_contested",
         Impact::Risk,
         Depth::Cause,
@@ -250,7 +250,7 @@ kinds! {
     );
 
     /// The requests keep coming. The subject is the app, if the request names one.
-    PATH_NOT_SERVED = Kind::new(
+    PATH_NOT_SERVED = Kind::plain(
         "path_not_served",
         Impact::Risk,
         Depth::Cause,
@@ -260,7 +260,7 @@ kinds! {
     .grace_s(25);
 
     /// An earlier source has the same id or key. The subject is the app.
-    APP_OVERRIDDEN = Kind::new(
+    APP_OVERRIDDEN = Kind::plain(
         "app_overridden",
         Impact::Risk,
         Depth::Cause,
@@ -269,7 +269,7 @@ kinds! {
     );
 
     /// The subject is the app.
-    APP_WEBHOOK_INVALID = Kind::new(
+    APP_WEBHOOK_INVALID = Kind::quoting(
         "app_webhook_invalid",
         Impact::PossibleLoss,
         Depth::Cause,
@@ -278,7 +278,7 @@ kinds! {
     );
 
     /// The table has not been read since the start. The subject is the database.
-    APPS_TABLE_NEVER_READ = Kind::new(
+    APPS_TABLE_NEVER_READ = Kind::plain(
         "apps_table_never_read",
         Impact::Outage,
         Depth::Cause,
@@ -287,7 +287,7 @@ kinds! {
     );
 
     /// The table was read before. The subject is the database.
-    APPS_TABLE_AWAY = Kind::new(
+    APPS_TABLE_AWAY = Kind::plain(
         "apps_table_away",
         Impact::Risk,
         Depth::Cause,
@@ -296,7 +296,7 @@ kinds! {
     );
 
     /// A gateway serves apps whose webhooks the cluster has not stored.
-    WEBHOOKS_NOT_IN_FORCE = Kind::new(
+    WEBHOOKS_NOT_IN_FORCE = Kind::plain(
         "webhooks_not_in_force",
         Impact::PossibleLoss,
         Depth::Symptom,
@@ -306,7 +306,7 @@ kinds! {
     .grace_s(3);
 
     /// At the leader: the catalog has no room for what a gateway declares.
-    WEBHOOKS_NOT_STORED = Kind::new(
+    WEBHOOKS_NOT_STORED = Kind::plain(
         "webhooks_not_stored",
         Impact::Risk,
         Depth::Cause,
@@ -315,7 +315,7 @@ kinds! {
     );
 
     /// The last query to Mastodon's database has failed. The subject is the database.
-    POSTGRES_FAILS = Kind::new(
+    POSTGRES_FAILS = Kind::plain(
         "postgres_fails",
         Impact::Outage,
         Depth::Cause,
@@ -325,7 +325,7 @@ kinds! {
     .alert("DunlinPostgresFails");
 
     /// A revocation that was not announced goes unnoticed.
-    TOKENS_UNCHECKED = Kind::new(
+    TOKENS_UNCHECKED = Kind::plain(
         "tokens_unchecked",
         Impact::Risk,
         Depth::Cause,

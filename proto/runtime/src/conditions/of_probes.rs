@@ -4,7 +4,7 @@ use proto::condition::{Depth, Impact, Kind};
 
 kinds! {
     /// The probes of a gateway to an owner keep failing. The subject is the node.
-    PROBES_FAIL = Kind::new(
+    PROBES_FAIL = Kind::plain(
         "probes_fail",
         Impact::Outage,
         Depth::Symptom,
@@ -12,7 +12,7 @@ kinds! {
         "Check that the node runs, that it and the gateway reach NATS, and that its disk works.",
     );
     /// The probes to an owner take much longer than those to another one. The subject is the node.
-    PROBES_SLOW = Kind::new(
+    PROBES_SLOW = Kind::plain(
         "probes_slow",
         Impact::Risk,
         Depth::Cause,

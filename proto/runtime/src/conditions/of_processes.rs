@@ -4,7 +4,7 @@ use proto::condition::{Depth, Impact, Kind};
 
 kinds! {
     /// The subject is the key and its entry.
-    NAMESPACE_IGNORED = Kind::new(
+    NAMESPACE_IGNORED = Kind::plain(
         "namespace_ignored",
         Impact::Risk,
         Depth::Cause,
@@ -14,7 +14,7 @@ kinds! {
     .grace_s(5);
 
     /// No server of the bus can be used. A restart of one server fits into the grace.
-    BUS_AWAY = Kind::new(
+    BUS_AWAY = Kind::plain(
         "bus_away",
         Impact::Outage,
         Depth::Cause,
@@ -25,7 +25,7 @@ kinds! {
     .grace_s(2);
 
     /// The subject is the action with its subject on the bus.
-    BUS_PERMISSION_REFUSED = Kind::new(
+    BUS_PERMISSION_REFUSED = Kind::plain(
         "bus_permission_refused",
         Impact::Outage,
         Depth::Cause,
@@ -35,7 +35,7 @@ kinds! {
     .alert("DunlinBusPermission");
 
     /// Clients are served without it. The subject is the action with its subject on the bus.
-    BUS_PERMISSION_MISSING = Kind::new(
+    BUS_PERMISSION_MISSING = Kind::plain(
         "bus_permission_missing",
         Impact::Risk,
         Depth::Cause,
@@ -45,7 +45,7 @@ kinds! {
     .alert("DunlinBusPermission");
 
     /// The server would refuse the largest messages.
-    BUS_PAYLOAD_SMALL = Kind::new(
+    BUS_PAYLOAD_SMALL = Kind::plain(
         "bus_payload_small",
         Impact::Risk,
         Depth::Cause,
@@ -54,7 +54,7 @@ kinds! {
     );
 
     /// Messages are dropped again and again.
-    BUS_OVERRUN = Kind::new(
+    BUS_OVERRUN = Kind::plain(
         "bus_overrun",
         Impact::Risk,
         Depth::Cause,
@@ -65,7 +65,7 @@ kinds! {
     .grace_s(15);
 
     /// New work waits for a thread again and again, as [`lag`](crate::lag) measures it.
-    RUNTIME_LAG = Kind::new(
+    RUNTIME_LAG = Kind::plain(
         "runtime_lag",
         Impact::Risk,
         Depth::Cause,
@@ -76,7 +76,7 @@ kinds! {
     .grace_s(5);
 
     /// The process has switched to another server lately. It cannot see the repair of the route.
-    BUS_SPLIT = Kind::new(
+    BUS_SPLIT = Kind::plain(
         "bus_split",
         Impact::Risk,
         Depth::Cause,
@@ -85,7 +85,7 @@ kinds! {
     );
 
     /// The subject is the node. A failover fits into the grace.
-    BEATS_MISSING = Kind::new(
+    BEATS_MISSING = Kind::plain(
         "beats_missing",
         Impact::Risk,
         Depth::Symptom,
@@ -95,7 +95,7 @@ kinds! {
     .grace_s(8);
 
     /// Clients are served meanwhile.
-    OUTPUT_STALLED = Kind::new(
+    OUTPUT_STALLED = Kind::plain(
         "output_stalled",
         Impact::Risk,
         Depth::Cause,
@@ -104,7 +104,7 @@ kinds! {
     );
 
     /// The subject is the file.
-    CERTIFICATE_EXPIRES_SOON = Kind::new(
+    CERTIFICATE_EXPIRES_SOON = Kind::plain(
         "certificate_expires_soon",
         Impact::Risk,
         Depth::Cause,
@@ -114,7 +114,7 @@ kinds! {
     .alert("DunlinCertificateExpires");
 
     /// Authorities, a client certificate or credentials. The subject is the file.
-    OUTGOING_FILE_REJECTED = Kind::new(
+    OUTGOING_FILE_REJECTED = Kind::plain(
         "outgoing_file_rejected",
         Impact::Risk,
         Depth::Cause,
@@ -123,7 +123,7 @@ kinds! {
     );
 
     /// The file has changed since the start.
-    CONFIG_REJECTED = Kind::new(
+    CONFIG_REJECTED = Kind::quoting(
         "config_rejected",
         Impact::Risk,
         Depth::Cause,
@@ -133,7 +133,7 @@ kinds! {
     .alert("DunlinConfigRejected");
 
     /// The file has changed in settings that are read only at the start.
-    RESTART_NEEDED = Kind::new(
+    RESTART_NEEDED = Kind::plain(
         "restart_needed",
         Impact::Risk,
         Depth::Cause,
@@ -142,7 +142,7 @@ kinds! {
     );
 
     /// The file has changed since the start.
-    TOKEN_FILE_REJECTED = Kind::new(
+    TOKEN_FILE_REJECTED = Kind::quoting(
         "token_file_rejected",
         Impact::Risk,
         Depth::Cause,
@@ -151,7 +151,7 @@ kinds! {
     );
 
     /// The subject is the file.
-    FILE_NOT_PRIVATE = Kind::new(
+    FILE_NOT_PRIVATE = Kind::plain(
         "file_not_private",
         Impact::Risk,
         Depth::Cause,
@@ -160,7 +160,7 @@ kinds! {
     );
 
     /// The history of events cannot be written to the data directory.
-    EVENTS_NOT_STORED = Kind::new(
+    EVENTS_NOT_STORED = Kind::plain(
         "events_not_stored",
         Impact::Risk,
         Depth::Cause,
@@ -169,7 +169,7 @@ kinds! {
     );
 
     /// The kernel may kill the process before its node evicts anything.
-    MEMORY_BUDGET_TOO_HIGH = Kind::new(
+    MEMORY_BUDGET_TOO_HIGH = Kind::plain(
         "memory_budget_too_high",
         Impact::Risk,
         Depth::Cause,
@@ -178,7 +178,7 @@ kinds! {
     );
 
     /// The budget and the limits of a process are derived once, at its start.
-    MEMORY_LIMIT_LOWERED = Kind::new(
+    MEMORY_LIMIT_LOWERED = Kind::plain(
         "memory_limit_lowered",
         Impact::Risk,
         Depth::Cause,
@@ -187,7 +187,7 @@ kinds! {
     );
 
     /// The resident memory of the process is near the limit of its cgroup or machine.
-    MEMORY_NEAR_LIMIT = Kind::new(
+    MEMORY_NEAR_LIMIT = Kind::plain(
         "memory_near_limit",
         Impact::Risk,
         Depth::Cause,

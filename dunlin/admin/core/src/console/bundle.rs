@@ -21,16 +21,8 @@ use crate::wire::admin_request::{MissingPeer, Peer};
 /// The folder that has all files.
 pub const FOLDER: &str = "dunlin-support";
 
-/// The conditions whose causes can quote a file, a row of a table, an event or a backend's answer.
-const QUOTING: [&str; 7] = [
-    "app_ignored",
-    "app_outdated",
-    "app_webhook_invalid",
-    "backend_fails",
-    "config_rejected",
-    "mastodon_events_dropped",
-    "token_file_rejected",
-];
+/// Says by the name of a condition whether its causes can have secrets or contents.
+type IsQuoting = fn(&str) -> bool;
 
 /// `manifest.json`, the first file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,8 +62,8 @@ pub struct Description {
 impl Description {
     /// Removes what must not be in a bundle, before it leaves the process.
     #[must_use]
-    pub fn redacted(mut self) -> Self {
-        redact(&mut self.conditions);
+    pub fn redacted(mut self, is_quoting: IsQuoting) -> Self {
+        redact(&mut self.conditions, is_quoting);
         if let Some(settings) = self.configuration.as_object_mut() {
             settings.remove("apps");
         }
@@ -85,20 +77,20 @@ impl Description {
 }
 
 /// The state of the cluster, computed from stats that have nothing private.
-pub fn overview(seen: &ClusterView<'_>) -> Overview {
+pub fn overview(seen: &ClusterView<'_>, is_quoting: IsQuoting) -> Overview {
     let mut stats_cache = StatsCache::default();
     stats_cache.nodes.clone_from(&seen.stats_cache.nodes);
     stats_cache.gateways.clone_from(&seen.stats_cache.gateways);
     for node in stats_cache.nodes.values_mut() {
-        redact(&mut node.stats.conditions);
+        redact(&mut node.stats.conditions, is_quoting);
         node.stats.busy.clear();
     }
     for gateway in stats_cache.gateways.values_mut() {
-        redact(&mut gateway.stats.conditions);
+        redact(&mut gateway.stats.conditions, is_quoting);
         gateway.stats.gap_in = None;
     }
     let mut conditions = seen.conditions.to_vec();
-    redact(&mut conditions);
+    redact(&mut conditions, is_quoting);
     Overview::of(&ClusterView {
         stats_cache: &stats_cache,
         conditions: &conditions,
@@ -106,9 +98,9 @@ pub fn overview(seen: &ClusterView<'_>) -> Overview {
     })
 }
 
-fn redact(conditions: &mut [Condition]) {
+fn redact(conditions: &mut [Condition], is_quoting: IsQuoting) {
     for condition in conditions {
-        let is_quoting = QUOTING.contains(&condition.name.as_str());
+        let is_quoting = is_quoting(&condition.name);
         let causes = condition.causes.iter().map(|(subject, cause)| {
             let cause = if is_quoting {
                 "the cause is left out; `dunlin status` shows it"
@@ -187,6 +179,7 @@ pub fn files(
     described: &BTreeMap<Peer, Description>,
     unanswered: Vec<MissingPeer>,
     incomplete: Option<String>,
+    is_quoting: IsQuoting,
 ) -> Vec<(String, String)> {
     // Processes of earlier releases leave some paths in.
     let file = |path: &str, value: &Value| {
@@ -227,7 +220,7 @@ pub fn files(
         // The names of processes have neither dots nor slashes.
         let path = |name: &str| format!("{}s/{}/{name}", peer.role.as_str(), peer.name);
         let mut conditions = description.conditions.clone();
-        redact(&mut conditions);
+        redact(&mut conditions, is_quoting);
         files.extend([
             file(&path("process"), &description.process),
             file(&path("conditions"), &json!(conditions)),
@@ -253,7 +246,7 @@ mod tests {
         world.gateway("g2").gap_in = Some(crate::world::key("user.42"));
         let is_named = |overview: Overview| json!(overview).to_string().contains("user.42");
         assert!(is_named(Overview::of(&world.seen())));
-        assert!(!is_named(overview(&world.seen())));
+        assert!(!is_named(overview(&world.seen(), |_| false)));
     }
 
     #[test]
@@ -273,8 +266,8 @@ mod tests {
         };
         let peer = json!({ "role": "node", "name": "n1" });
         let described = [(serde_json::from_value(peer).unwrap(), description)].into();
-        let overview = overview(&crate::world::World::new(1, 1).seen());
-        let texts = files(&overview, &described, Vec::new(), None);
+        let overview = overview(&crate::world::World::new(1, 1).seen(), |_| false);
+        let texts = files(&overview, &described, Vec::new(), None, |_| false);
         let all = String::from_iter(texts.into_iter().map(|(_, text)| text));
         assert_eq!(
             all.matches("https://hooks.example/***\"").count(),
