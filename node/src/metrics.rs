@@ -15,6 +15,7 @@ use prometheus::{
     IntGauge, IntGaugeVec, Opts, Registry, core::Collector,
 };
 use proto::node_state::Liveness;
+use runtime::metrics::Registrar;
 
 use crate::core::cluster::Row;
 use crate::core::cluster::detection::Cause;
@@ -187,40 +188,38 @@ impl Metrics {
     /// # Errors
     /// When a name is in use: a node was registered here before.
     pub fn register(registry: &Registry, bus: &str) -> Result<Self, prometheus::Error> {
-        let counters = |name: &str, help: &str, labels: &[&str]| {
-            add(registry, IntCounterVec::new(Opts::new(name, help), labels)?)
-        };
-        let received = counters(
+        let registrar = Registrar { registry };
+        let received = registrar.counters(
             "dunlin_bus_messages_received_total",
             "Messages received from the bus.",
             &["bus", "kind"],
         )?;
-        let published = counters(
+        let published = registrar.counters(
             "dunlin_bus_messages_published_total",
             "Messages published to the bus.",
             &["bus", "kind"],
         )?;
-        let errors = counters(
+        let errors = registrar.counters(
             "dunlin_bus_errors_total",
             "Messages that were not valid (malformed) or that the bus rejected (refused).",
             &["bus", "kind"],
         )?;
-        let shared_repairs = counters(
+        let shared_repairs = registrar.counters(
             "dunlin_shared_repairs_total",
             "Batches of the shared link that this node has sent again: for one gateway that had missed them (`one`), or once for all (`all`).",
             &["to"],
         )?;
-        let strangers = counters(
+        let strangers = registrar.counters(
             "dunlin_strangers_total",
             "Beats from processes of another cluster that uses this cluster's name on the bus, by kind of process.",
             &["kind"],
         )?;
-        let keys_refused = counters(
+        let keys_refused = registrar.counters(
             "dunlin_idempotency_refusals_total",
             "Publishes refused because of their idempotency key: it was used for another request (mismatch), or the shard cannot remember more keys (full).",
             &["reason"],
         )?;
-        let acks = counters(
+        let acks = registrar.counters(
             "dunlin_acks_total",
             "Publishes that this node has acknowledged, by the number of processes that had the publication. 1 means that it would have been lost with this node.",
             &["copies"],
@@ -229,9 +228,8 @@ impl Metrics {
             "dunlin_owner_paused_seconds_total",
             "Seconds in which workers had shards and could not act as their owners, by the missing lease: the node lease from the leader, or a pair lease from a standby. Sum of all workers.",
         );
-        let paused = add(registry, CounterVec::new(paused, &["lease"])?)?;
-        let gauge = |name: &str, help: &str| add(registry, IntGauge::new(name, help)?);
-        let moves = counters(
+        let paused = registrar.add(CounterVec::new(paused, &["lease"])?)?;
+        let moves = registrar.counters(
             "dunlin_shard_moves_total",
             "Planned shard moves to this node, by the previous owner's reason: `drain` (it is leaving, stalled or off the bus) or `balance` (it had more than its share).",
             &["reason"],
@@ -244,7 +242,7 @@ impl Metrics {
             .buckets(HANDOFF_SECONDS.into()),
             &["reason"],
         )?;
-        let handoffs = add(registry, handoffs)?;
+        let handoffs = registrar.add(handoffs)?;
         for reason in ["drain", "balance"] {
             moves.with_label_values(&[reason]);
             handoffs.with_label_values(&[reason]);
@@ -271,85 +269,31 @@ impl Metrics {
             jobs: jobs::JobMetrics::register(registry)?,
             traces: Default::default(),
             disk: Arc::new(DiskMetrics::register(registry)?), memory: Arc::new(MemoryMetrics::register(registry)?),
-            shards_owned: gauge("dunlin_shards_owned", "Shards that this node serves.")?,
-            map_version: gauge(
+            shards_owned: registrar.gauge("dunlin_shards_owned", "Shards that this node serves.")?,
+            map_version: registrar.gauge(
                 "dunlin_map_version",
                 "Version of the shard map that this node uses; 0 without one.",
             )?,
-            gateways: gauge("dunlin_gateways", "Gateways from which this node has received something in the last 2 s.")?,
-            gateways_direct_only: gauge(
+            gateways: registrar.gauge("dunlin_gateways", "Gateways from which this node has received something in the last 2 s.")?,
+            gateways_direct_only: registrar.gauge(
                 "dunlin_gateways_direct_only",
                 "Gateways that receive copies of their own, because they do not read the shared link of this node. Not 0 for minutes: these gateways have an earlier version, or lack the permission to subscribe to `dunlin.*.shared`.",
             )?,
-            gateways_gone: add(
-                registry,
-                IntCounter::new(
-                    "dunlin_gateways_gone_total",
-                    "Gateways declared dead by the cluster since this node started, because most nodes received nothing from them for 2 s. Every node counts all of them.",
-                )?,
-            )?,
-            namespaces_differ: gauge(
+            gateways_gone: registrar.counter("dunlin_gateways_gone_total", "Gateways declared dead by the cluster since this node started, because most nodes received nothing from them for 2 s. Every node counts all of them.")?,
+            namespaces_differ: registrar.gauge(
                 "dunlin_namespaces_differ",
                 "Nodes whose namespaces currently differ from this node's. Any value but 0 means a mistake in the configuration.",
             )?,
-            interest_healed: add(
-                registry,
-                IntCounter::new(
-                    "dunlin_interest_healed_total",
-                    "Differences between the interest of a gateway and what this node knew of it, ended by a restatement.",
-                )?,
-            )?,
-            presence_members: add(
-                registry,
-                IntGaugeVec::new(
-                    Opts::new(
-                        "dunlin_presence_members",
-                        "Members of the channels that this node owns, in any protocol, by app. Each connection counts. Channels with `presence = \"count\"` are not included.",
-                    ),
-                    &["app"],
-                )?,
-            )?,
-            presence_convergence: add(
-                registry,
-                Histogram::with_opts(
-                    HistogramOpts::new(
-                        "dunlin_presence_convergence_seconds",
-                        "Time from when this node begins to serve a shard with present members until it knows all members, because every gateway has stated its own.",
-                    )
-                    .buckets(CONVERGENCE_SECONDS.into()),
-                )?,
-            )?,
-            publishes_repeated: add(
-                registry,
-                IntCounter::new(
-                    "dunlin_idempotent_repeats_total",
-                    "Publishes that were repeated with their idempotency key and got the first result.",
-                )?,
-            )?,
+            interest_healed: registrar.counter("dunlin_interest_healed_total", "Differences between the interest of a gateway and what this node knew of it, ended by a restatement.")?,
+            presence_members: registrar.gauges("dunlin_presence_members", "Members of the channels that this node owns, in any protocol, by app. Each connection counts. Channels with `presence = \"count\"` are not included.", &["app"])?,
+            presence_convergence: registrar.histogram("dunlin_presence_convergence_seconds", "Time from when this node begins to serve a shard with present members until it knows all members, because every gateway has stated its own.", &CONVERGENCE_SECONDS)?,
+            publishes_repeated: registrar.counter("dunlin_idempotent_repeats_total", "Publishes that were repeated with their idempotency key and got the first result.")?,
             idempotency_mismatch: keys_refused.with_label_values(&["mismatch"]),
             idempotency_full: keys_refused.with_label_values(&["full"]),
-            failovers: Failovers::of(&add(
-                registry,
-                IntCounterVec::new(
-                    Opts::new(
-                        "dunlin_failovers_total",
-                        "Shards that this node has taken over with everything that was acknowledged, by reason: their owner was restarted (`restart`), announced its end (`farewell`), or was silent or unreachable (`silence`).",
-                    ),
-                    &["cause"],
-                )?,
-            )?),
+            failovers: Failovers::of(&registrar.counters("dunlin_failovers_total", "Shards that this node has taken over with everything that was acknowledged, by reason: their owner was restarted (`restart`), announced its end (`farewell`), or was silent or unreachable (`silence`).", &["cause"])?),
             moves,
             handoffs,
-            replication_lag: add(
-                registry,
-                Histogram::with_opts(
-                    HistogramOpts::new(
-                        "dunlin_replication_lag_seconds",
-                        "Time from sending changes to a standby until it has confirmed them.",
-                    )
-                    .buckets(LAG_SECONDS.into()),
-                )?,
-            )?,
+            replication_lag: registrar.histogram("dunlin_replication_lag_seconds", "Time from sending changes to a standby until it has confirmed them.", &LAG_SECONDS)?,
             paused: PauseCounters {
                 node: paused.with_label_values(&["node"]),
                 pair: paused.with_label_values(&["pair"]),
@@ -416,22 +360,17 @@ impl ClusterMetrics {
     /// # Errors
     /// When a name is in use: a node was registered here before.
     pub fn register(registry: &Registry) -> Result<Self, prometheus::Error> {
-        let gauge = |name: &str, help: &str| add(registry, IntGauge::new(name, help)?);
-        let gossip = add(
-            registry,
-            IntGaugeVec::new(
-                Opts::new(
-                    "dunlin_gossip_members",
-                    "Members of the cluster, by their state in gossip.",
-                ),
-                &["state"],
-            )?,
+        let registrar = Registrar { registry };
+        let gossip = registrar.gauges(
+            "dunlin_gossip_members",
+            "Members of the cluster, by their state in gossip.",
+            &["state"],
         )?;
         for state in GOSSIP_STATES {
             gossip.with_label_values(&[state]).set(0);
         }
         let of_certificate = |(name, help): (&str, &str)| {
-            let gauges = add(registry, IntGaugeVec::new(Opts::new(name, help), &["use"])?);
+            let gauges = registrar.gauges(name, help, &["use"]);
             gauges.map(|gauges| gauges.with_label_values(&["node"]))
         };
         let reloads = IntCounterVec::new(
@@ -441,66 +380,52 @@ impl ClusterMetrics {
             ),
             &["result"],
         )?;
-        let reloads = add(registry, reloads)?;
+        let reloads = registrar.add(reloads)?;
         Ok(Self {
             raft: RaftMetrics::register(registry)?,
             gossiping: GossipMetrics::register(registry)?,
-            is_leader: gauge(
+            is_leader: registrar.gauge(
                 "dunlin_raft_is_leader",
                 "1 on the leader; 0 on all other nodes, and on a leader that a majority of the voters has not answered for a second.",
             )?,
-            term: gauge("dunlin_raft_term", "The term of Raft.")?,
-            voters: gauge("dunlin_raft_voters", "Nodes that vote.")?,
-            voters_alive: gauge(
+            term: registrar.gauge("dunlin_raft_term", "The term of Raft.")?,
+            voters: registrar.gauge("dunlin_raft_voters", "Nodes that vote.")?,
+            voters_alive: registrar.gauge(
                 "dunlin_raft_voters_alive",
                 "Voters that are alive in the gossip of this node.",
             )?,
-            stalled: gauge(
+            stalled: registrar.gauge(
                 "dunlin_nodes_disk_stalled",
                 "Nodes that get no shards because they are stalled, by their disks or otherwise, as known to this node.",
             )?,
-            last_log: gauge(
+            last_log: registrar.gauge(
                 "dunlin_raft_last_log_index",
                 "Index of the last log entry on this node.",
             )?,
-            applied: gauge(
+            applied: registrar.gauge(
                 "dunlin_raft_applied_index",
                 "Index of the last log entry that this node has applied.",
             )?,
-            leader_changes: add(
-                registry,
-                IntCounter::new(
-                    "dunlin_raft_leader_changes_total",
-                    "How often the leader has changed, as seen by this node.",
-                )?,
-            )?,
+            leader_changes: registrar.counter("dunlin_raft_leader_changes_total", "How often the leader has changed, as seen by this node.")?,
             gossip,
-            unassigned: gauge(
+            unassigned: registrar.gauge(
                 "dunlin_shards_unassigned",
                 "Shards without an owner, or whose owner is not registered.",
             )?,
-            unprotected: gauge(
+            unprotected: registrar.gauge(
                 "dunlin_shards_without_standby",
                 "Shards of the cluster that no other node has completely, as known to this node. Their state would be lost with their owner.",
             )?,
-            moving: gauge(
+            moving: registrar.gauge(
                 "dunlin_shards_moving",
                 "Shards of the cluster that are to get another owner or standby, as known to this node.",
             )?,
-            load_ratio: add(
-                registry,
-                Gauge::new(
+            load_ratio: registrar.add(Gauge::new(
                     "dunlin_node_load_ratio",
                     "Estimated load of the busiest node divided by the mean of all nodes that own shards, over 5 minutes. Only the leader knows it, 5 minutes after it became the leader; otherwise 0.",
                 )?,
             )?,
-            exchanges: add(
-                registry,
-                IntCounter::new(
-                    "dunlin_shard_exchanges_total",
-                    "How often this node, as the leader, has exchanged two shards between a busy and an idle node.",
-                )?,
-            )?,
+            exchanges: registrar.counter("dunlin_shard_exchanges_total", "How often this node, as the leader, has exchanged two shards between a busy and an idle node.")?,
             certificate_expiry: of_certificate(runtime::pem::EXPIRY_METRIC)?,
             certificate_lifetime: of_certificate(runtime::pem::LIFETIME_METRIC)?,
             certificate_reloads: ["ok", "failed"]
@@ -564,12 +489,4 @@ impl ClusterMetrics {
         self.moving
             .set(placement::unsettled(cluster, targets) as i64);
     }
-}
-
-pub(crate) fn add<C: Collector + Clone + 'static>(
-    registry: &Registry,
-    collector: C,
-) -> Result<C, prometheus::Error> {
-    registry.register(Box::new(collector.clone()))?;
-    Ok(collector)
 }

@@ -1,10 +1,10 @@
 //! The metrics of the connection to Redis. Names without a prefix are those of Mastodon.
 
 use prometheus::{IntCounter, IntCounterVec, IntGauge, Opts, Registry};
+use runtime::metrics::Registrar;
 
 use super::conditions;
 use crate::core::feed::{Cause, Feed};
-use crate::metrics::add;
 
 /// The metrics of the connection to Redis.
 #[derive(Debug, Clone)]
@@ -21,11 +21,12 @@ impl Metrics {
     /// # Errors
     /// The registry has them already.
     pub fn register(registry: &Registry) -> prometheus::Result<Self> {
+        let registrar = Registrar { registry };
         let dropped = Opts::new(
             "dunlin_redis_dropped_total",
             "Messages from Redis that were not published, by reason: malformed, too_large, or overflow during a move or in a shard that holds too much.",
         );
-        let dropped = add(registry, IntCounterVec::new(dropped, &["reason"])?)?;
+        let dropped = registrar.add(IntCounterVec::new(dropped, &["reason"])?)?;
         for reason in ["malformed", "too_large", "overflow"] {
             dropped.with_label_values(&[reason]);
         }
@@ -33,28 +34,26 @@ impl Metrics {
             "dunlin_redis_gaps_total",
             "Times that a channel may have lost messages from Redis, so that its clients must reload, by reason: a new connection, a new owner, a late subscription, or overflow.",
         );
-        let gaps = add(registry, IntCounterVec::new(gaps, &["reason"])?)?;
+        let gaps = registrar.add(IntCounterVec::new(gaps, &["reason"])?)?;
         for cause in Cause::ALL {
             gaps.with_label_values(&[cause.as_str()]);
         }
-        let counter = |name: &str, help: &str| add(registry, IntCounter::new(name, help)?);
-        let gauge = |name: &str, help: &str| add(registry, IntGauge::new(name, help)?);
         Ok(Self {
             dropped,
             gaps,
-            received: counter(
+            received: registrar.counter(
                 "redis_messages_received_total",
                 "Messages that this node has received from Redis.",
             )?,
-            connects: counter(
+            connects: registrar.counter(
                 "dunlin_redis_connects_total",
                 "Connections to Redis. Messages may have been lost before each one.",
             )?,
-            connected: gauge(
+            connected: registrar.gauge(
                 "dunlin_redis_connected",
                 "Whether this node is connected to Redis: 1 or 0. Also 0 while Redis is stalled.",
             )?,
-            subscriptions: gauge(
+            subscriptions: registrar.gauge(
                 "redis_subscriptions",
                 "Channels of Redis that this node listens to.",
             )?,

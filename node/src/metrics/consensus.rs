@@ -4,8 +4,7 @@
 use prometheus::{
     Gauge, Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, Opts, Registry,
 };
-
-use super::add;
+use runtime::metrics::Registrar;
 
 /// Buckets for the time of log writes and decisions.
 const SECONDS: [f64; 10] = [
@@ -41,17 +40,13 @@ pub(crate) struct RaftMetrics {
 
 impl RaftMetrics {
     pub(crate) fn register(registry: &Registry) -> Result<Self, prometheus::Error> {
-        let gauge = |name: &str, help: &str| add(registry, IntGauge::new(name, help)?);
+        let registrar = Registrar { registry };
         let seconds = |name: &str, help: &str| {
             let options = HistogramOpts::new(name, help).buckets(SECONDS.into());
-            add(registry, Histogram::with_opts(options)?)
+            registrar.add(Histogram::with_opts(options)?)
         };
-        let counters = |name: &str, help: &str, label: &str| {
-            add(
-                registry,
-                IntCounterVec::new(Opts::new(name, help), &[label])?,
-            )
-        };
+        let counters =
+            |name: &str, help: &str, label: &str| registrar.counters(name, help, &[label]);
         let proposals = counters(
             "dunlin_raft_proposals_total",
             "Proposals at this node: `ok` was decided, `not_leader` was forwarded to the leader, and for `failed` the result is unknown here.",
@@ -63,7 +58,7 @@ impl RaftMetrics {
             "kind",
         )?;
         Ok(Self {
-            commit: gauge(
+            commit: registrar.gauge(
                 "dunlin_raft_commit_index",
                 "Index of the last log entry that this node knows to be decided.",
             )?,
@@ -78,11 +73,11 @@ impl RaftMetrics {
                 "dunlin_raft_fsync_duration_seconds",
                 "Time to write Raft data to this node's disk.",
             )?,
-            snapshot_index: gauge(
+            snapshot_index: registrar.gauge(
                 "dunlin_raft_snapshot_index",
                 "Index of the last log entry in the last snapshot of this process; 0 if it has made none.",
             )?,
-            snapshot_bytes: gauge(
+            snapshot_bytes: registrar.gauge(
                 "dunlin_raft_snapshot_bytes",
                 "Size of the last snapshot that this process has made or received.",
             )?,
@@ -111,6 +106,7 @@ pub(crate) struct GossipMetrics {
 
 impl GossipMetrics {
     pub(crate) fn register(registry: &Registry) -> Result<Self, prometheus::Error> {
+        let registrar = Registrar { registry };
         let messages = IntCounterVec::new(
             Opts::new(
                 "dunlin_gossip_messages_total",
@@ -118,20 +114,12 @@ impl GossipMetrics {
             ),
             &["direction"],
         )?;
-        let messages = add(registry, messages)?;
+        let messages = registrar.add(messages)?;
         Ok(Self {
             sent: messages.with_label_values(&["sent"]),
             received: messages.with_label_values(&["received"]),
-            suspicions: add(
-                registry,
-                IntCounter::new(
-                    "dunlin_gossip_suspicions_total",
-                    "How often a node was newly suspected to be dead. No decision depends on it.",
-                )?,
-            )?,
-            convergence: add(
-                registry,
-                Gauge::new(
+            suspicions: registrar.counter("dunlin_gossip_suspicions_total", "How often a node was newly suspected to be dead. No decision depends on it.")?,
+            convergence: registrar.add(Gauge::new(
                     "dunlin_gossip_convergence_seconds",
                     "Age of the oldest gossip report among the nodes that gossip has not given up. Each node sends a report every second, so the value is about 1.",
                 )?,

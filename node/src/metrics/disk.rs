@@ -1,8 +1,7 @@
 //! The metrics of the log on disk.
 
 use prometheus::{Histogram, HistogramOpts, IntCounter, IntGauge, Registry};
-
-use super::add;
+use runtime::metrics::Registrar;
 
 const SYNC_SECONDS: [f64; 10] = [
     0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.1, 0.5, 2.0,
@@ -18,7 +17,7 @@ pub(crate) struct DiskMetrics {
 
 impl DiskMetrics {
     pub(super) fn register(registry: &Registry) -> Result<Self, prometheus::Error> {
-        let gauge = |name: &str, help: &str| add(registry, IntGauge::new(name, help)?);
+        let registrar = Registrar { registry };
         let compactions = IntCounter::new(
             "dunlin_disk_compactions_total",
             "Compactions of the log on disk.",
@@ -28,15 +27,13 @@ impl DiskMetrics {
             "Time to write and sync one group of records.",
         );
         Ok(Self {
-            bytes: gauge("dunlin_disk_log_bytes", "Size of the log on disk.")?,
-            full: gauge(
+            bytes: registrar.gauge("dunlin_disk_log_bytes", "Size of the log on disk.")?,
+            full: registrar.gauge(
                 "dunlin_disk_full",
                 "1 while the log cannot grow, so that publications to durable channels are refused.",
             )?,
-            compactions: add(registry, compactions)?,
-            sync_duration: add(
-                registry,
-                Histogram::with_opts(syncs.buckets(SYNC_SECONDS.into()))?,
+            compactions: registrar.add(compactions)?,
+            sync_duration: registrar.add(Histogram::with_opts(syncs.buckets(SYNC_SECONDS.into()))?,
             )?,
         })
     }

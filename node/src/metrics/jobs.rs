@@ -8,8 +8,8 @@ use prometheus::{Histogram, HistogramOpts, IntCounterVec, IntGaugeVec, Opts, Reg
 use proto::id::AppId;
 use proto::time::Timestamp;
 use proto::webhook::EndpointInfo;
+use runtime::metrics::Registrar;
 
-use super::add;
 use crate::core::webhooks::dispatcher::{LastAnswer, Loss, Request};
 
 const SECONDS: [f64; 11] = [
@@ -34,35 +34,26 @@ pub struct JobMetrics {
 
 impl JobMetrics {
     pub(super) fn register(registry: &Registry) -> Result<Self, prometheus::Error> {
-        let counter = |name: &str, help: &str, labels: &[&str]| {
-            add(registry, IntCounterVec::new(Opts::new(name, help), labels)?)
-        };
-        let gauge = |name: &str, help: &str| {
-            add(registry, IntGaugeVec::new(Opts::new(name, help), &LABELS)?)
-        };
-        let histogram = |name: &str, help: &str| {
-            add(
-                registry,
-                Histogram::with_opts(HistogramOpts::new(name, help).buckets(SECONDS.into()))?,
-            )
-        };
+        let registrar = Registrar { registry };
+        let gauge = |name: &str, help: &str| registrar.gauges(name, help, &LABELS);
+        let histogram = |name: &str, help: &str| registrar.histogram(name, help, &SECONDS);
         Ok(Self {
-            processed: counter(
+            processed: registrar.counters(
                 "dunlin_jobs_processed_total",
                 "Webhook events that an endpoint has accepted.",
                 &LABELS,
             )?,
-            failed: counter(
+            failed: registrar.counters(
                 "dunlin_jobs_failed_total",
                 "Webhook events in requests that have failed; each attempt counts.",
                 &LABELS,
             )?,
-            lost: counter(
+            lost: registrar.counters(
                 "dunlin_jobs_final_failures_total",
                 "Webhook events that were given up, by reason: expired, refused, removed or overflow.",
                 &["app", "endpoint", "reason"],
             )?,
-            last_answers: counter(
+            last_answers: registrar.counters(
                 "dunlin_jobs_given_up_total",
                 "Webhook events that were given up, by the last answer of the endpoint: `unreachable` (no answer), `unavailable` (408, 429, 502 to 504), `unauthorized` (401, 403), `gone` (404, 410), `redirect`, `server_error`, `rejected` (any other status), or `none` (no request had failed, or the endpoint was removed).",
                 &["app", "endpoint", "answer"],

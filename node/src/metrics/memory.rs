@@ -4,8 +4,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use prometheus::{IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry};
 use proto::id::AppId;
+use runtime::metrics::Registrar;
 
-use super::add;
 use crate::core::budget::{Kind, Summary, Usage};
 
 /// The metrics of the memory budget.
@@ -33,6 +33,7 @@ pub struct MemoryReading {
 
 impl MemoryMetrics {
     pub(super) fn register(registry: &Registry) -> Result<Self, prometheus::Error> {
+        let registrar = Registrar { registry };
         let budget = IntGauge::new(
             "dunlin_memory_budget_bytes",
             "The memory budget of this node. 0: there is none.",
@@ -50,10 +51,10 @@ impl MemoryMetrics {
             "Publishes, new channels and new members that were refused because this node or a standby had no memory for them.",
         );
         let metrics = Self {
-            budget: add(registry, budget)?,
-            used: add(registry, IntGaugeVec::new(used, &["app", "kind"])?)?,
-            evicted: add(registry, IntCounterVec::new(evicted, &["app", "kind"])?)?,
-            refusals: add(registry, IntCounterVec::new(refusals, &["app"])?)?,
+            budget: registrar.add(budget)?,
+            used: registrar.add(IntGaugeVec::new(used, &["app", "kind"])?)?,
+            evicted: registrar.add(IntCounterVec::new(evicted, &["app", "kind"])?)?,
+            refusals: registrar.add(IntCounterVec::new(refusals, &["app"])?)?,
             reading: Mutex::default(),
         };
         let tombstones = ["", Kind::Tombstones.as_str()];

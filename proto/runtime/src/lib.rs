@@ -38,6 +38,7 @@ pub mod files;
 )]
 pub mod lag;
 mod memory;
+pub mod metrics;
 #[expect(
     clippy::disallowed_methods,
     clippy::disallowed_types,

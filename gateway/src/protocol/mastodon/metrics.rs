@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 use prometheus::{IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry};
+use runtime::metrics::Registrar;
 use sqlx::PgPool;
 
 use crate::core::worker::{Count, Transport};
@@ -65,26 +66,22 @@ impl Metrics {
     /// # Errors
     /// The registry has them already.
     pub fn register(registry: &Registry) -> prometheus::Result<Self> {
-        let gauge = |name: &str, help: &str| add(registry, IntGauge::new(name, help)?);
-        let counter = |name: &str, help: &str| add(registry, IntCounter::new(name, help)?);
-        let gauges = |name: &str, help: &str, labels: &[&str]| {
-            add(registry, IntGaugeVec::new(Opts::new(name, help), labels)?)
-        };
+        let registrar = Registrar { registry };
         let counters = |name: &str, help: &str, label: &str, values: &[&str]| {
             let counters = IntCounterVec::new(Opts::new(name, help), &[label])?;
             values
                 .iter()
                 .for_each(|value| drop(counters.with_label_values(&[value])));
-            add(registry, counters)
+            registrar.add(counters)
         };
-        let clients = gauges("connected_clients", "Connected clients.", &["type"])?;
+        let clients = registrar.gauges("connected_clients", "Connected clients.", &["type"])?;
         let sent = counters(
             "messages_sent_total",
             "Events sent to clients.",
             "type",
             &[],
         )?;
-        let streams = gauges(
+        let streams = registrar.gauges(
             "connected_channels",
             "Streams of clients. Each client also has two of `system`.",
             &["type", "channel"],
@@ -118,21 +115,19 @@ impl Metrics {
                 "result",
                 &["ok", "failed"],
             )?,
-            recheck_age: gauge(
+            recheck_age: registrar.gauge(
                 "dunlin_mastodon_recheck_age_seconds",
                 "Time since the tokens of all open connections were checked. Below 60 while PostgreSQL answers.",
             )?,
-            revoked: counter(
+            revoked: registrar.counter(
                 "dunlin_mastodon_revoked_total",
                 "Tokens whose connections were ended by a recheck, and not by a message of Mastodon.",
             )?,
-            reloads: counter(
+            reloads: registrar.counter(
                 "dunlin_mastodon_reloads_total",
                 "Clients that have lost events, and are disconnected so that they reload.",
             )?,
-            pool: add(
-                registry,
-                PoolGauges {
+            pool: registrar.add(PoolGauges {
                     pool: Arc::default(),
                     total: IntGauge::new(
                         "pg_pool_total_connections",
@@ -144,7 +139,7 @@ impl Metrics {
                     )?,
                 },
             )?,
-            waiting: gauge(
+            waiting: registrar.gauge(
                 "pg_pool_waiting_queries",
                 "Queries that wait for a connection, and new clients whose tokens wait for the next query.",
             )?,
@@ -183,8 +178,4 @@ impl Metrics {
     pub(super) fn withhold(&self, reason: &str) {
         self.withheld.with_label_values(&[reason]).inc();
     }
-}
-
-fn add<C: Collector + Clone + 'static>(registry: &Registry, metric: C) -> prometheus::Result<C> {
-    registry.register(Box::new(metric.clone())).map(|()| metric)
 }
