@@ -35,7 +35,8 @@ pub(crate) fn bytes_of(channels: &[OccupiedChannel]) -> usize {
 /// The channels of a shard that begin with a prefix and follow `after`, page by page, until there are more than `enough`.
 pub(crate) async fn of_shard(
     mesh: &mesh::Handle,
-    (app, prefix): (&AppId, &str),
+    app: &AppId,
+    prefix: &str,
     shard: ShardId,
     mut after: Option<ChannelName>,
     enough: usize,

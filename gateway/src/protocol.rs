@@ -53,7 +53,8 @@ pub(crate) trait Frontend: fmt::Debug + Send + Sync {
     fn answer_directly<'a>(
         &self,
         _context: &'a Context,
-        _request: (&'a Parts, &'a Slot),
+        _head: &'a Parts,
+        _slot: &'a Slot,
         _body: &mut Body,
     ) -> Option<DirectAnswer<'a>> {
         None

@@ -135,7 +135,7 @@ impl Recorder {
     /// Takes an event that has just happened. It is not [dated](Event::date) yet.
     pub(crate) fn observe(&self, mut event: Box<Event>) {
         let now = Timestamp::now();
-        event.date((now, UnixTime::now()));
+        event.date(now, UnixTime::now());
         self.log.offer(&event, now);
         self.traces.offer(&mut event);
         if Record::keeps(event.kind) {

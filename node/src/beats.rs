@@ -74,8 +74,8 @@ impl Beats {
         builder.spawn(move || {
             let _context = runtime.enter();
             let (beats, sent) = (Arc::new(self), Progress::default());
-            let signals = (shutdown.clone(), leaves.clone());
-            let task = Arc::clone(&beats).beat_at_ticks(sent.clone(), signals);
+            let task =
+                Arc::clone(&beats).beat_at_ticks(sent.clone(), shutdown.clone(), leaves.clone());
             let thread = std::thread::current();
             runtime.spawn(async move {
                 task.await;
@@ -103,7 +103,8 @@ impl Beats {
     async fn beat_at_ticks(
         self: Arc<Self>,
         sent: Progress,
-        (mut shutdown, mut leaves): (watch::Receiver<bool>, watch::Receiver<bool>),
+        mut shutdown: watch::Receiver<bool>,
+        mut leaves: watch::Receiver<bool>,
     ) {
         let mut tick = Ticker::for_trouble(NODE_BEAT, NODE_BEAT);
         loop {

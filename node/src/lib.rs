@@ -317,9 +317,13 @@ async fn start_tasks(
             config.node.clone(),
             Arc::clone(&namespaces),
             agreement.clone(),
-            (saved, log.clone()),
+            replicator::Storage {
+                saved,
+                log: log.clone(),
+            },
             pairs.clone(),
-            (Arc::clone(&metrics), memory.reporter()),
+            Arc::clone(&metrics),
+            memory.reporter(),
         );
         let (to_standbys, mail) = mpsc::channel(replicator::MAILBOX);
         tasks.spawn(without_failure(replicator.run(mail, shutdown.clone())));
@@ -381,7 +385,9 @@ async fn start_tasks(
             part,
             namespaces,
             duty,
-            (jobs.clone(), Arc::clone(&metrics), memory.reporter()),
+            jobs.clone(),
+            Arc::clone(&metrics),
+            memory.reporter(),
         );
         if is_copy {
             worker.note_copied_directory();

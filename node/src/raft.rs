@@ -144,7 +144,7 @@ impl Consensus {
             metrics: metrics.clone(),
             activity: activity.clone(),
         };
-        let state = State::new((snapshots, applied), shown, metrics.clone());
+        let state = State::new(snapshots, applied, shown, metrics.clone());
         let raft = Raft::new(me, Arc::new(config), network.clone(), log, state)
             .await
             .map_err(failed)?;

@@ -70,6 +70,12 @@ pub(crate) enum Mail {
     Rest(oneshot::Sender<Vec<ShardCheckpoint>>),
 }
 
+/// What the data directory had at the start, and its log.
+pub(crate) struct Storage {
+    pub(crate) saved: SavedShards,
+    pub(crate) log: Option<Log>,
+}
+
 /// A stream to a standby, which may still be opening.
 struct StandbyStream {
     number: u64,
@@ -118,10 +124,12 @@ impl Replicator {
         me: NodeRef,
         namespaces: Arc<Namespaces>,
         agreement: MapWatch,
-        (saved, log): (SavedShards, Option<Log>),
+        storage: Storage,
         workers: Vec<mpsc::UnboundedSender<shards::Input>>,
-        (metrics, memory): (Arc<Metrics>, Reporter),
+        metrics: Arc<Metrics>,
+        memory: Reporter,
     ) -> (Self, watch::Receiver<ShardAssignment>) {
+        let Storage { saved, log } = storage;
         let known = Arc::clone(&agreement.snapshot.borrow());
         let log_use = match &log {
             None => LogUse::None,

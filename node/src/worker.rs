@@ -155,7 +155,9 @@ impl Worker {
         part: Part,
         namespaces: Arc<Namespaces>,
         mut assignments: watch::Receiver<ShardAssignment>,
-        (jobs, metrics, memory): (webhooks::Mailbox, Arc<Metrics>, Reporter),
+        jobs: webhooks::Mailbox,
+        metrics: Arc<Metrics>,
+        memory: Reporter,
     ) -> Self {
         let known = assignments.borrow_and_update().clone();
         let agreed = Arc::clone(&known.snapshot.agreed);
@@ -461,8 +463,10 @@ impl Worker {
         };
         for count in counts {
             if let Some(metrics) = metrics_of(count.shard, count.fence) {
-                let place = (count.shard, count.fence);
-                metrics.spread(self.reports.take(place, from, count.fanout));
+                metrics.spread(
+                    self.reports
+                        .take(count.shard, count.fence, from, count.fanout),
+                );
             }
         }
         for details in details {

@@ -215,7 +215,8 @@ impl Register {
         &mut self,
         now: Timestamp,
         kind: &'static Kind,
-        (subject, cause): (&str, &str),
+        subject: &str,
+        cause: &str,
         lasts: Option<Duration>,
     ) -> Option<Change> {
         let (_, subjects) = self.0.entry(kind.name).or_insert((kind, BTreeMap::new()));
@@ -269,7 +270,7 @@ impl Register {
             .filter_map(|subject| self.clear(kind, subject))
             .collect();
         for (subject, cause) in causes {
-            changes.extend(self.raise(now, kind, (&subject, cause), None));
+            changes.extend(self.raise(now, kind, &subject, cause, None));
         }
         changes
     }

@@ -302,11 +302,11 @@ impl Event {
         self
     }
 
-    /// Converts the times of a worker's boot-time clock. `now`: the present by both clocks.
-    pub fn date(&mut self, now: (Timestamp, UnixTime)) {
-        self.opened_at = self.opened_at.map(|at| wall_ms(Timestamp(at), now));
+    /// Converts the times of a worker's boot-time clock. `now` and `wall` are the present by both clocks.
+    pub fn date(&mut self, now: Timestamp, wall: UnixTime) {
+        self.opened_at = self.opened_at.map(|at| wall_ms(Timestamp(at), now, wall));
         for subscription in &mut self.channels {
-            subscription.date(now);
+            subscription.date(now, wall);
         }
     }
 
@@ -367,17 +367,17 @@ impl Event {
 }
 
 impl Subscription {
-    fn date(&mut self, now: (Timestamp, UnixTime)) {
-        self.since = self.since.map(|since| wall_ms(Timestamp(since), now));
+    fn date(&mut self, now: Timestamp, wall: UnixTime) {
+        self.since = self.since.map(|since| wall_ms(Timestamp(since), now, wall));
     }
 }
 
 impl Connection {
-    /// Sets the times that a worker cannot know. `now`: the present by both clocks.
-    pub fn date(&mut self, now: (Timestamp, UnixTime)) {
-        self.opened_at = now.1.millis().saturating_sub(self.age_ms);
+    /// Sets the times that a worker cannot know. `now` and `wall` are the present by both clocks.
+    pub fn date(&mut self, now: Timestamp, wall: UnixTime) {
+        self.opened_at = wall.millis().saturating_sub(self.age_ms);
         for subscription in &mut self.channels {
-            subscription.date(now);
+            subscription.date(now, wall);
         }
     }
 
@@ -396,7 +396,7 @@ impl Connection {
     }
 }
 
-fn wall_ms(at: Timestamp, (now, wall): (Timestamp, UnixTime)) -> u64 {
+fn wall_ms(at: Timestamp, now: Timestamp, wall: UnixTime) -> u64 {
     (wall.millis() + at.0).saturating_sub(now.0)
 }
 

@@ -147,9 +147,10 @@ impl Disk {
         &self,
         node: NodeId,
         namespaces: Arc<Namespaces>,
-        now: (Timestamp, Moment),
+        now: Timestamp,
+        moment: Moment,
     ) -> Vec<RecoveredShard> {
-        let mut recovery = Recovery::new(node, namespaces, (now.0, UnixTime(now.1.0)));
+        let mut recovery = Recovery::new(node, namespaces, now, UnixTime(moment.0));
         let segment = format::decode(&self.segment).expect("only whole groups are written");
         for entry in &segment.entries {
             recovery.replay(entry).expect("this version has written it");

@@ -404,7 +404,7 @@ impl Node {
     /// Sends webhooks, and tail beats on idle links.
     pub fn tick_links(&mut self, now: Timestamp, trace: &mut Trace, out: &mut Outgoing) {
         if let Some(webhooks) = &mut self.webhooks {
-            for (shard, input) in webhooks.run(now, (&self.map, now < self.leases.node), trace) {
+            for (shard, input) in webhooks.run(now, &self.map, now < self.leases.node, trace) {
                 self.workers[usize::from(shard.0) % WORKERS]
                     .mail
                     .push_back(vec![input]);

@@ -148,7 +148,7 @@ impl World {
         let agreed = Arc::new(Agreed::alone(Arc::new(map)));
         let namespaces = Arc::new(Namespaces::default().durable_by_default(true));
         let (now, at) = (Timestamp(self.now), UnixTime(self.now * 1_000));
-        let mut recovery = Recovery::new(me.id.clone(), Arc::clone(&namespaces), (now, at));
+        let mut recovery = Recovery::new(me.id.clone(), Arc::clone(&namespaces), now, at);
         for bytes in &mut self.segments {
             let segment = format::decode(bytes).map_err(|error| error.to_string())?;
             let replayed = segment

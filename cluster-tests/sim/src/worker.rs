@@ -364,9 +364,9 @@ impl Worker {
                 break;
             };
             let deliveries = self.core.deliver(&slice, &mut self.effects);
-            let time = (Duration::ZERO, UnixTime(0));
+            let (busy, now) = (Duration::ZERO, UnixTime(0));
             self.core
-                .finish(&slice, deliveries, time, &mut self.effects);
+                .finish(&slice, deliveries, busy, now, &mut self.effects);
         }
         self.flush(now, trace);
         !self.inputs.is_empty() || self.core.has_work()
@@ -450,8 +450,7 @@ impl Worker {
 
     /// Returns whether the lookup is answered at once.
     fn look_up(&mut self, now: Timestamp, lookup: Lookup, trace: &Trace) -> bool {
-        if let Some(answer) = verifying::answer((now, trace.now()), &lookup.question, self.mistake)
-        {
+        if let Some(answer) = verifying::answer(now, trace.now(), &lookup.question, self.mistake) {
             self.core
                 .handle(now, Input::Answer(lookup, answer), &mut self.effects);
             return true;

@@ -80,9 +80,11 @@ async fn forgotten(gateway: &Dev) {
 
 /// Starts the gateway again, and lets this many clients `begin`. Returns whether their memory is counted.
 async fn is_counted(
-    (cluster, arguments): (&mut Cluster, &[&str]),
-    (name, count): (String, usize),
-    begin: impl AsyncFn((&Dev, usize), &mut JoinSet<()>) -> Result<()>,
+    cluster: &mut Cluster,
+    arguments: &[&str],
+    name: String,
+    count: usize,
+    begin: impl AsyncFn(&Dev, usize, &mut JoinSet<()>) -> Result<()>,
 ) -> Result<bool> {
     /// Windows and queues have limits of their own, and the allocator keeps whole pages.
     const UNCOUNTED: usize = 6 * MIB;
@@ -94,7 +96,7 @@ async fn is_counted(
     // The first client loads the code.
     for numbers in [0..1, 1..count] {
         for number in numbers {
-            begin((gateway, number), &mut clients).await?;
+            begin(gateway, number, &mut clients).await?;
         }
         let counted = settled(gateway).await;
         sizes.push((counted, gateway.usage()?.anonymous_bytes as usize));
@@ -126,22 +128,34 @@ async fn no_behaviour_holds_more_memory_than_is_counted() -> Result<()> {
             | Behaviour::UnreadSocketsOverHttp2 => 40,
             _ => 300,
         };
-        let crowd = (format!("{behaviour:?}"), count);
-        are_counted &= is_counted((&mut cluster, &[]), crowd, async |place, clients| {
-            behaviour.begin(place, &histories, clients).await
-        })
+        let name = format!("{behaviour:?}");
+        are_counted &= is_counted(
+            &mut cluster,
+            &[],
+            name,
+            count,
+            async |gateway, number, clients| {
+                behaviour.begin(gateway, number, &histories, clients).await
+            },
+        )
         .await?;
     }
     let certificate = Certificate::new()?;
     let tls = certificate.arguments()?;
     let arguments = Vec::from_iter(tls.iter().map(String::as_str).chain(["--compression"]));
     for behaviour in OverTls::ALL {
-        let crowd = (format!("{behaviour:?} over TLS"), 300);
-        are_counted &= is_counted((&mut cluster, &arguments), crowd, async |place, clients| {
-            behaviour
-                .begin((place.0, &certificate), &histories, clients)
-                .await
-        })
+        let name = format!("{behaviour:?} over TLS");
+        are_counted &= is_counted(
+            &mut cluster,
+            &arguments,
+            name,
+            300,
+            async |gateway, _, clients| {
+                behaviour
+                    .begin(gateway, &certificate, &histories, clients)
+                    .await
+            },
+        )
         .await?;
     }
     assert!(are_counted);
@@ -177,7 +191,7 @@ async fn a_drawn_crowd_loses_its_largest_connections_and_others_are_served() -> 
     for number in 0..if is_soak() { 5_000 } else { 400 } {
         let behaviour = Behaviour::ALL.choose(&mut random).context("a behaviour")?;
         match behaviour
-            .begin((gateway, number), &histories, &mut clients)
+            .begin(gateway, number, &histories, &mut clients)
             .await
         {
             Err(error) if !is_close(&error) => return Err(error.context(format!("{behaviour:?}"))),
@@ -223,7 +237,7 @@ async fn slow_requests_keep_no_room_from_other_clients_of_their_app() -> Result<
     ] {
         for number in 0..count {
             behaviour
-                .begin((gateway, number), &histories, &mut clients)
+                .begin(gateway, number, &histories, &mut clients)
                 .await?;
         }
     }

@@ -62,12 +62,13 @@ pub(super) fn at_gateway(
         Arc::clone(&gateway.apps.borrow()),
         gateway.namespace_rules(),
     );
+    let (port, tls) = gateway.port;
     for app in &mut apps {
         let id = app.id.clone();
         // Its port belongs to Mastodon alone.
         let served = gateway.app(&id).filter(|_| !gateway.serves_mastodon);
         app.access =
-            served.map(|app| AppAccess::of(&app, (&served_apps, &namespace_rules), gateway.port));
+            served.map(|app| AppAccess::of(&app, &served_apps, &namespace_rules, port, tls));
         let connections = gateway.admission.connections_of(&id);
         app.measure(
             connections.into(),

@@ -65,7 +65,7 @@ pub(super) async fn follow(url: SecretUrl, table: String, follower: mpsc::Sender
                     let mut problems = Vec::new();
                     let numbered = rows.iter().zip(1..);
                     apps = numbered
-                        .filter_map(|row| app(row, &before, &mut problems))
+                        .filter_map(|(row, number)| app(row, number, &before, &mut problems))
                         .collect();
                     known = Some(rows);
                     let _ = follower.send(Mail::Database(apps.clone(), problems)).await;
@@ -142,7 +142,8 @@ fn of_mysql(row: &MySqlRow, at: usize) -> Option<String> {
 
 /// The app of a row with its number. If the row has become invalid, the app stays as it was.
 fn app(
-    (row, number): (&Value, usize),
+    row: &Value,
+    number: usize,
     before: &HashMap<&str, &AppConfig>,
     problems: &mut Vec<Problem>,
 ) -> Option<AppConfig> {

@@ -202,7 +202,9 @@ impl Attempt<'_> {
 fn cell(
     app: &App,
     namespace_rules: &NamespaceRules,
-    [credential, action, channel]: [&str; 3],
+    credential: &str,
+    action: &str,
+    channel: &str,
 ) -> &'static str {
     let second = grant(app, "token").ok().flatten();
     let grant = grant(app, credential);
@@ -265,7 +267,7 @@ fn the_core_decides_each_cell_as_it_is_written() {
             for credential in credentials.split(',') {
                 for action in actions.split(',') {
                     let decide =
-                        |(_, channel)| cell(app, &namespace_rules, [credential, action, channel]);
+                        |(_, channel)| cell(app, &namespace_rules, credential, action, channel);
                     let decided = Vec::from_iter(entries("channel").map(decide));
                     cells += decided.len();
                     if decided != written {

@@ -654,12 +654,13 @@ impl Edge {
         self.inspections.tick(now, effects);
         if self.beats.is_due(now) {
             self.joins.due_recounts.append(&mut self.joins.recounts);
-            self.beats.send(
-                now,
-                (&self.me, &self.cluster, &self.owners),
-                (&self.channels, &mut self.passes),
-                effects,
-            );
+            let sender = beats::Sender {
+                me: &self.me,
+                cluster: &self.cluster,
+                owners: &self.owners,
+                channels: &self.channels,
+            };
+            self.beats.send(now, sender, &mut self.passes, effects);
         }
         self.tick_probes(now, effects);
     }

@@ -415,7 +415,8 @@ impl<S: io::Write> Worker<S> {
         &mut self,
         slice: &Slice,
         deliveries: u64,
-        (busy, now): (Duration, UnixTime),
+        busy: Duration,
+        now: UnixTime,
         effects: &mut Vec<Effect>,
     ) {
         let total = reports::measure(&mut self.clients, slice, deliveries, busy, now);
@@ -687,7 +688,7 @@ impl<S: io::Write> Worker<S> {
             Task::Unsubscribe(channel, is_repeated) => {
                 if let Some(connection) = clients.connection(client) {
                     let key = connection.key(channel);
-                    presence.exit(channels, (client, connection.id()), &key, is_repeated);
+                    presence.exit(channels, client, connection.id(), &key, is_repeated);
                     channels.unsubscribe(clients, client, &key);
                 }
             }

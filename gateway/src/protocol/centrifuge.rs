@@ -102,7 +102,8 @@ impl Frontend for CentrifugeFrontend {
     fn answer_directly<'a>(
         &self,
         _: &'a Context,
-        (head, slot): (&'a Parts, &'a Slot),
+        head: &'a Parts,
+        slot: &'a Slot,
         body: &mut Body,
     ) -> Option<DirectAnswer<'a>> {
         let target = api::Target::of(head.uri.path()).filter(|_| head.method == Method::POST)?;
@@ -167,7 +168,7 @@ impl Shell {
                     .map_err(Refusal::from)?,
             ),
             Ask::Missed(authorization, from, until) => {
-                Box::pin(owners::missed(context, authorization, (*from, *until))).await?
+                Box::pin(owners::missed(context, authorization, *from, *until)).await?
             }
             Ask::Publish(authorization, content, key) => {
                 let message = Message {

@@ -48,7 +48,8 @@ impl Frontend for PusherFrontend {
     fn answer_directly<'a>(
         &self,
         context: &'a Context,
-        (head, _): (&'a Parts, &'a Slot),
+        head: &'a Parts,
+        _: &'a Slot,
         body: &mut Body,
     ) -> Option<DirectAnswer<'a>> {
         let (kind, id) = api::publishing::Kind::of(head.uri.path())?;

@@ -87,7 +87,7 @@ async fn open(attempt: &Attempt, app: Option<&Arc<App>>) -> Result<Response, Pro
         true => pusher::signed(&attempt.context, app, request, None)?.alphabet,
         false => Alphabet::Basic,
     };
-    let stream = stream_parameters(&request.uri, &request.headers, (&app.bounds, alphabet))
+    let stream = stream_parameters(&request.uri, &request.headers, &app.bounds, alphabet)
         .map_err(|(code, message)| Problem::new(code, message))?;
     let limits = &attempt.context.config.limits.connection;
     if let Err(message) = check_count(app, stream.channels.len(), limits) {
@@ -102,7 +102,7 @@ async fn open(attempt: &Attempt, app: Option<&Arc<App>>) -> Result<Response, Pro
         Some(token) => Some(attempt.context.verify_token(app, token).await?),
         None => None,
     };
-    let channels = authorize(attempt, app, (grant.as_ref(), is_signed), &stream)?;
+    let channels = authorize(attempt, app, grant.as_ref(), is_signed, &stream)?;
     let user = (grant.as_ref()).and_then(|grant| Some((grant.user_channel()?, grant.issued_at)));
     if let Some((user, _)) = &user
         && !attempt.context.users.has_room(app, user)
@@ -158,7 +158,8 @@ fn refuse(attempt: &Attempt, app: Option<&App>, problem: Problem) -> Response {
 fn authorize(
     attempt: &Attempt,
     app: &App,
-    (grant, is_signed): (Option<&Grant>, bool),
+    grant: Option<&Grant>,
+    is_signed: bool,
     stream: &Stream,
 ) -> Result<Vec<Authorization<Subscribe>>, Problem> {
     if let Some(user) = grant.and_then(|grant| grant.user.as_ref()) {

@@ -230,18 +230,19 @@ impl Streams {
         let load = Arc::clone(&self.load);
         match upgrade {
             Some(upgrade) => {
-                tokio::spawn(carry(upgrade, (near, load), time_limit, end));
+                tokio::spawn(carry(upgrade, near, load, time_limit, end));
                 // HTTP/2 has no further WebSocket handshake (RFC 8441, 5).
                 Ok(StatusCode::OK.into_response())
             }
-            None => event_stream(head.into_parts().0.headers, (near, load), time_limit, end).await,
+            None => event_stream(head.into_parts().0.headers, near, load, time_limit, end).await,
         }
     }
 }
 
 async fn carry(
     upgrade: OnUpgrade,
-    (near, load): (UnixStream, Arc<Load>),
+    near: UnixStream,
+    load: Arc<Load>,
     time_limit: Duration,
     end: Arc<Notify>,
 ) {
@@ -255,7 +256,8 @@ async fn carry(
 /// Returns the response as soon as the worker has written the first bytes.
 async fn event_stream(
     headers: HeaderMap,
-    (near, load): (UnixStream, Arc<Load>),
+    near: UnixStream,
+    load: Arc<Load>,
     time_limit: Duration,
     end: Arc<Notify>,
 ) -> io::Result<Response> {
@@ -266,10 +268,7 @@ async fn event_stream(
     let begun = load.output(begun.slice(HEAD_MARKER.len()..));
     let (pieces, mut taken) = mpsc::channel::<Option<Bytes>>(1);
     tokio::spawn(async move {
-        if pump((near, load), begun, &pieces, time_limit)
-            .await
-            .is_err()
-        {
+        if pump(near, load, begun, &pieces, time_limit).await.is_err() {
             end.notify_one();
         }
     });
@@ -284,7 +283,8 @@ struct WriteTimeout;
 /// Copies the output of a worker to the response. `Ok`: all of it was sent, or the client has
 /// disconnected.
 async fn pump(
-    (near, load): (UnixStream, Arc<Load>),
+    near: UnixStream,
+    load: Arc<Load>,
     begun: Bytes,
     pieces: &mpsc::Sender<Option<Bytes>>,
     time_limit: Duration,

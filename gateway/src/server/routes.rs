@@ -86,8 +86,7 @@ impl Routes {
             return problem.closing().into_response();
         }
         for frontend in self.frontends.iter() {
-            if let Some(answer) = frontend.answer_directly(&self.context, (&head, &slot), &mut body)
-            {
+            if let Some(answer) = frontend.answer_directly(&self.context, &head, &slot, &mut body) {
                 let mut timed =
                     TimedRequest::new(&self.context.metrics, answer.route, &head.method);
                 timed.status = StatusCode::from_u16(CALLER_LEFT).ok();

@@ -88,9 +88,16 @@ impl Tokens {
                     self.sources.send_modify(|sources| sources.extend([entry]));
                     let (sender, fetched_at) = watch::channel(Instant::now());
                     let turns = Arc::clone(&turns);
-                    let subject = subject(labels, url);
-                    let address = (url.clone(), subject.clone());
-                    let task = tasks.spawn(run(client.clone(), address, source, turns, sender));
+                    let [app, issuer] = labels;
+                    let subject = subject(app, issuer, url);
+                    let task = tasks.spawn(run(
+                        client.clone(),
+                        url.clone(),
+                        subject.clone(),
+                        source,
+                        turns,
+                        sender,
+                    ));
                     Fetcher {
                         task,
                         subject,
@@ -139,7 +146,8 @@ fn key_sets(apps: &Apps) -> impl Iterator<Item = ([&str; 2], &Arc<str>)> {
 
 async fn run(
     client: Client,
-    (url, subject): (Arc<str>, String),
+    url: Arc<str>,
+    subject: String,
     source: Arc<Source>,
     turns: Arc<Semaphore>,
     fetched_at: watch::Sender<Instant>,
@@ -181,7 +189,7 @@ fn report(subject: &str, failure: Option<&SetError>, has_keys: bool) {
 }
 
 /// The address of a key set for conditions. If that hides a part, an issuer tells it from others.
-fn subject([app, issuer]: [&str; 2], url: &str) -> String {
+fn subject(app: &str, issuer: &str, url: &str) -> String {
     match masking::url(url) {
         shown if shown == url => shown,
         shown => format!("{shown} (issuer \"{issuer}\" of app {app})"),

@@ -398,7 +398,7 @@ impl Worker {
             }
             visits += slice.slots.len().max(1);
             let effects = &mut state.effects;
-            state.core.finish(&slice, deliveries, (busy, now), effects);
+            state.core.finish(&slice, deliveries, busy, now, effects);
         }
         visits
     }

@@ -347,7 +347,7 @@ impl Shard {
         effects.extend(demands.map(|demand| Effect::Worker(ToWorker::Demand(demand))));
         let Tenure { shard, fence, .. } = self.tenure;
         self.replication
-            .gate(now, (shard, fence), leases, decisions, effects);
+            .gate(now, shard, fence, leases, decisions, effects);
     }
 
     /// Visits everything, and panics if the parts or their counters disagree. For tests.

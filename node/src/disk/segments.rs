@@ -101,12 +101,10 @@ impl Segments {
                 .map_err(|error| failed(&end_path, error))?;
             return Ok((log, Vec::new()));
         };
-        let (namespaces, now) = (
-            Arc::new(namespaces.clone()),
-            (Timestamp::now(), UnixTime::now()),
-        );
+        let namespaces = Arc::new(namespaces.clone());
+        let (now, wall) = (Timestamp::now(), UnixTime::now());
         let threads = std::thread::available_parallelism().map_or(1, usize::from);
-        let part = |_| Recovery::new(node.clone(), Arc::clone(&namespaces), now);
+        let part = |_| Recovery::new(node.clone(), Arc::clone(&namespaces), now, wall);
         let mut parts: Vec<Recovery> = (0..threads).map(part).collect();
         for number in first..last {
             let read = log.read_closed(number, &mut parts);
@@ -121,7 +119,7 @@ impl Segments {
             .iter()
             .map(|recovered| recovered.shard.channels())
             .sum();
-        let ms = Timestamp::now().since(now.0).as_millis() as u64;
+        let ms = Timestamp::now().since(now).as_millis() as u64;
         tracing::info!(channels, bytes = log.bytes(), ms, "read the log");
         Ok((log, shards))
     }

@@ -89,7 +89,8 @@ impl State {
     /// Begins with the state of the last snapshot. `openraft` then applies the committed
     /// entries after it.
     pub(super) fn new(
-        (snapshots, applied): (Snapshots, AppliedState),
+        snapshots: Snapshots,
+        applied: AppliedState,
         shown: watch::Sender<Arc<Cluster>>,
         metrics: RaftMetrics,
     ) -> Self {

@@ -53,13 +53,13 @@ pub fn is_quoting(name: &str) -> bool {
 /// Raises a condition until it is cleared, or replaces its cause.
 pub fn raise(kind: &'static Kind, subject: &str, cause: impl Display) {
     let cause = cause.to_string();
-    change(|register, now| register.raise(now, kind, (subject, &cause), None));
+    change(|register, now| register.raise(now, kind, subject, &cause, None));
 }
 
 /// Raises a condition for some time: for a problem that repeats, and whose end nothing reports.
 pub fn raise_for(lasts: Duration, kind: &'static Kind, subject: &str, cause: impl Display) {
     let cause = cause.to_string();
-    change(|register, now| register.raise(now, kind, (subject, &cause), Some(lasts)));
+    change(|register, now| register.raise(now, kind, subject, &cause, Some(lasts)));
 }
 
 /// Like [`raise`], but begins the condition again, so that the log has the new cause too.
@@ -67,7 +67,7 @@ pub fn raise_again(kind: &'static Kind, subject: &str, cause: impl Display) {
     let cause = cause.to_string();
     change(|register, now| {
         register.clear(kind, subject);
-        register.raise(now, kind, (subject, &cause), None)
+        register.raise(now, kind, subject, &cause, None)
     });
 }
 

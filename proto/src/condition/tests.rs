@@ -31,10 +31,10 @@ fn change(kind: &'static Kind, subject: &str, cause: Option<&str>) -> Change {
 #[test]
 fn a_condition_is_logged_once_and_shows_its_latest_cause() {
     let mut register = Register::new();
-    let first = register.raise(at(0), &DISK, ("/data", "full"), None);
+    let first = register.raise(at(0), &DISK, "/data", "full", None);
     assert_eq!(first, Some(change(&DISK, "/data", Some("full"))));
     assert_eq!(
-        register.raise(at(4), &DISK, ("/data", "read-only"), None),
+        register.raise(at(4), &DISK, "/data", "read-only", None),
         None
     );
     let [shown] = &register.conditions(at(9))[..] else {
@@ -55,11 +55,11 @@ fn a_condition_is_logged_once_and_shows_its_latest_cause() {
 #[test]
 fn condition_shorter_than_its_grace_is_not_reported() {
     let mut register = Register::new();
-    assert_eq!(register.raise(at(0), &BUS, ("", "refused"), None), None);
+    assert_eq!(register.raise(at(0), &BUS, "", "refused", None), None);
     assert_eq!(register.tick(at(2)), []);
     assert_eq!(register.conditions(at(2)), []);
     assert_eq!(register.clear(&BUS, ""), None);
-    register.raise(at(5), &BUS, ("", "refused"), None);
+    register.raise(at(5), &BUS, "", "refused", None);
     assert_eq!(register.tick(at(7)), []);
     assert_eq!(register.tick(at(8)), [change(&BUS, "", Some("refused"))]);
 }
@@ -67,8 +67,8 @@ fn condition_shorter_than_its_grace_is_not_reported() {
 #[test]
 fn a_timed_condition_ends_unless_it_is_raised_again() {
     let (mut register, lasts) = (Register::new(), Some(Duration::from_secs(10)));
-    register.raise(at(0), &DISK, ("", "full"), lasts);
-    register.raise(at(8), &DISK, ("", "full"), lasts);
+    register.raise(at(0), &DISK, "", "full", lasts);
+    register.raise(at(8), &DISK, "", "full", lasts);
     assert_eq!(register.tick(at(17)), []);
     assert_eq!(register.tick(at(18)), [change(&DISK, "", None)]);
 }
@@ -92,7 +92,7 @@ fn replacing_reports_only_the_differences() {
 fn subjects_and_texts_are_bounded() {
     let mut register = Register::new();
     for number in 0..SUBJECTS_MAX + 5 {
-        register.raise(at(0), &DISK, (&number.to_string(), &"ä".repeat(700)), None);
+        register.raise(at(0), &DISK, &number.to_string(), &"ä".repeat(700), None);
     }
     let shown = &register.conditions(at(0))[0];
     assert_eq!((shown.count, shown.causes.len()), (SUBJECTS_MAX, NAMED_MAX));

@@ -43,7 +43,8 @@ impl Serving {
     pub(super) fn submit_crowd(
         &mut self,
         now: Timestamp,
-        (ticket, input): (Ticket, CrowdInput),
+        ticket: Ticket,
+        input: CrowdInput,
         trace: &Trace,
         out: &mut Outgoing,
     ) -> Option<OwnerRequest> {

@@ -79,7 +79,8 @@ impl Filter {
                         self.audience.filter(
                             UnixTime(0),
                             channel,
-                            (&item.publication, status),
+                            &item.publication,
+                            status,
                             relations,
                         )
                     });

@@ -82,7 +82,8 @@ impl Queries {
     pub(super) fn receive(
         &mut self,
         now: Timestamp,
-        (ticket, result): (Ticket, Result<QueryAnswer, ErrorCode>),
+        ticket: Ticket,
+        result: Result<QueryAnswer, ErrorCode>,
         namespace_rules: &NamespaceRules,
         mistake: Option<Mistake>,
         facts: &mut Vec<Fact>,

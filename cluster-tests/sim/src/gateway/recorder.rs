@@ -20,11 +20,11 @@ pub(super) struct Recorder {
 
 impl Gateway {
     /// Records what the workers have observed. Returns the ids of the new connections.
-    pub fn record(&mut self, now: (Timestamp, UnixTime)) -> Vec<(Connection, ConnectionId)> {
+    pub fn record(&mut self, now: Timestamp, wall: UnixTime) -> Vec<(Connection, ConnectionId)> {
         let (Stage::Serving(serving), mut opened) = (&mut self.stage, Vec::new()) else {
             return Vec::new();
         };
-        serving.recorder.started_at.get_or_insert(now.1);
+        serving.recorder.started_at.get_or_insert(wall);
         for worker in &mut serving.workers {
             opened.append(&mut worker.opened);
             for mut event in worker
@@ -32,8 +32,8 @@ impl Gateway {
                 .into_iter()
                 .filter(|event| Record::keeps(event.kind))
             {
-                event.at = now.1.millis();
-                event.date(now);
+                event.at = wall.millis();
+                event.date(now, wall);
                 serving.recorder.record.insert(event.into());
             }
         }
@@ -43,7 +43,8 @@ impl Gateway {
     /// Its reply about a subject in a channel. `None`: it does not serve.
     pub fn evidence(
         &self,
-        now: (Timestamp, UnixTime),
+        now: Timestamp,
+        wall: UnixTime,
         subject: &Subject,
         key: &ChannelKey,
     ) -> Option<Evidence> {
@@ -52,7 +53,7 @@ impl Gateway {
         };
         let mut evidence = Evidence {
             started_at: serving.recorder.started_at?.millis(),
-            at: Some(now.1.millis()),
+            at: Some(wall.millis()),
             ..Evidence::default()
         };
         let selection = Selection::Of(subject.clone(), Some(key.clone()));
@@ -63,10 +64,10 @@ impl Gateway {
         };
         for core in serving.workers.iter().map(|worker| worker.core()) {
             // A worker counts the age of a connection until its own last input.
-            let ago = now.0.since(core.now());
-            let then = (core.now(), UnixTime(now.1.0 - ago.as_micros() as u64));
+            let ago = now.since(core.now());
+            let then = UnixTime(wall.0 - ago.as_micros() as u64);
             let dated = |mut open: proto::console::Connection| {
-                open.date(then);
+                open.date(core.now(), then);
                 open
             };
             let own = core

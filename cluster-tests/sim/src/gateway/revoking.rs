@@ -73,7 +73,8 @@ impl Serving {
     pub(super) fn submit_revocable(
         &mut self,
         now: Timestamp,
-        (ticket, input): (Ticket, RevocableInput),
+        ticket: Ticket,
+        input: RevocableInput,
         trace: &mut Trace,
         out: &mut Outgoing,
     ) -> Option<OwnerRequest> {
@@ -138,7 +139,8 @@ impl Serving {
     pub(super) fn commanded(
         &mut self,
         now: Timestamp,
-        (ticket, error): (Ticket, Option<ErrorCode>),
+        ticket: Ticket,
+        error: Option<ErrorCode>,
         out: &mut Outgoing,
     ) {
         let Some((call, change)) = self.revoking.calls.remove(&ticket) else {

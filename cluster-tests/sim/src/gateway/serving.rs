@@ -154,9 +154,9 @@ impl Serving {
                 uplink::OwnerRequest::unchecked(key, action, proto::time::UnixTime(0))
             }
             ClientInput::Revocable(input) => {
-                self.submit_revocable(now, (ticket, input), trace, out)?
+                self.submit_revocable(now, ticket, input, trace, out)?
             }
-            ClientInput::Crowd(input) => self.submit_crowd(now, (ticket, input), trace, out)?,
+            ClientInput::Crowd(input) => self.submit_crowd(now, ticket, input, trace, out)?,
         };
         self.tickets += 1;
         Some(Input::Publish { ticket, order })
@@ -169,7 +169,7 @@ impl Serving {
         (ticket, result): uplink::Answer,
         out: &mut Outgoing,
     ) {
-        self.commanded(now, (ticket, result.err()), out);
+        self.commanded(now, ticket, result.err(), out);
         let is_alone =
             self.requiring.remove(&ticket) && result.is_ok_and(|accepted| accepted.copies < 2);
         let result = result.map(|accepted| accepted.position);
@@ -212,7 +212,8 @@ impl Serving {
     ) {
         self.queries.receive(
             now,
-            (ticket, result),
+            ticket,
+            result,
             &self.namespace_rules,
             self.mistake,
             &mut out.facts,

@@ -56,7 +56,8 @@ impl Webhooks {
     pub(super) fn run(
         &mut self,
         now: Timestamp,
-        (map, has_lease): (&Arc<ShardMap>, bool),
+        map: &Arc<ShardMap>,
+        has_lease: bool,
         trace: &mut Trace,
     ) -> Vec<(ShardId, shards::Input)> {
         let (mut effects, mut inputs) = (Vec::new(), Vec::new());

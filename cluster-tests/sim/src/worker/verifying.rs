@@ -16,7 +16,8 @@ use crate::mistakes::Mistake;
 
 /// The answer to a question. `None`: the question is not about a token.
 pub(super) fn answer(
-    (now, moment): (Timestamp, Moment),
+    now: Timestamp,
+    moment: Moment,
     question: &Opaque,
     mistake: Option<Mistake>,
 ) -> Option<Opaque> {

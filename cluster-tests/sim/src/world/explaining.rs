@@ -52,9 +52,9 @@ impl World {
 
     /// Lets a gateway record what has happened to its clients.
     pub(super) fn record_clients(&mut self, at: usize) {
-        let now = self.clocks(at);
+        let (now, wall) = self.clocks(at);
         if let Program::Gateway(gateway) = &mut self.slots[at].program {
-            for (connection, id) in gateway.record(now) {
+            for (connection, id) in gateway.record(now, wall) {
                 self.known
                     .entry(connection)
                     .and_modify(|known| known.id = Some(id));
@@ -90,8 +90,7 @@ impl World {
             within: 1,
         };
         let (at, first) = (random.index(self.nodes()), random.index(2));
-        let ask =
-            |wanted, time| self.explain(at, &subject, (channel, position.epoch), wanted, time);
+        let ask = |wanted, time| self.explain(at, &subject, channel, position.epoch, wanted, time);
         let mut found = ask([by_position, by_time][first], None)?;
         // An operator who knows both gives both.
         if found.verdict == Verdict::Unknown && found.unidentified.is_none() {
@@ -167,7 +166,8 @@ impl World {
         &self,
         at: usize,
         subject: &Subject,
-        (channel, epoch): (Channel, Epoch),
+        channel: Channel,
+        epoch: Epoch,
         wanted: Wanted,
         time: Option<u64>,
     ) -> Option<Explanation> {
@@ -186,7 +186,8 @@ impl World {
                     let Program::Gateway(gateway) = &self.slots[place].program else {
                         return None;
                     };
-                    gateway.evidence(self.clocks(place), subject, key)
+                    let (now, wall) = self.clocks(place);
+                    gateway.evidence(now, wall, subject, key)
                 });
             match evidence {
                 Some(evidence) => survey.add(name, evidence, true),

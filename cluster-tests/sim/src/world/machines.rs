@@ -130,7 +130,7 @@ impl World {
         if !self.scenario.has_log() {
             return;
         }
-        let now = (self.timestamp(at), self.now);
+        let now = self.timestamp(at);
         let slot = &mut self.slots[at];
         slot.machine.disk.cut();
         if self.scenario.mistake == Some(Mistake::LostEndIgnored) {
@@ -140,7 +140,7 @@ impl World {
         slot.machine.recovered =
             slot.machine
                 .disk
-                .recover(name, Arc::clone(&self.setup.namespaces), now);
+                .recover(name, Arc::clone(&self.setup.namespaces), now, self.now);
     }
 
     /// What a starting node may claim of its checkpoint and its log.

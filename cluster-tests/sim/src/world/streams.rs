@@ -91,12 +91,12 @@ impl World {
         let proposals = std::mem::take(&mut self.node_out.proposals);
         for (to, bytes) in batches {
             if let Some(to) = self.place_of(&to) {
-                self.send_on_way((at, to), false, bytes);
+                self.send_on_way(at, to, false, bytes);
             }
         }
         for (to, bytes) in acks {
             if let Some(to) = self.place_of(&to) {
-                self.send_on_way((to, at), true, bytes);
+                self.send_on_way(to, at, true, bytes);
             }
         }
         for command in proposals {
@@ -104,7 +104,7 @@ impl World {
         }
     }
 
-    fn send_on_way(&mut self, (owner, standby): (usize, usize), back: bool, bytes: Bytes) {
+    fn send_on_way(&mut self, owner: usize, standby: usize, back: bool, bytes: Bytes) {
         let us_max = match (
             self.random.chance(self.network.retransmissions),
             self.random.chance(3),

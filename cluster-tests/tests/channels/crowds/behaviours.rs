@@ -59,7 +59,8 @@ impl Behaviour {
     /// Connects a client, which stays until its task ends or the gateway closes it.
     pub(super) async fn begin(
         self,
-        (gateway, number): (&Dev, usize),
+        gateway: &Dev,
+        number: usize,
         histories: &[(String, String)],
         clients: &mut JoinSet<()>,
     ) -> Result<()> {
@@ -234,7 +235,8 @@ impl OverTls {
     /// Connects a client, which reads nothing after the head of its response.
     pub(super) async fn begin(
         self,
-        (gateway, certificate): (&Dev, &Certificate),
+        gateway: &Dev,
+        certificate: &Certificate,
         histories: &[(String, String)],
         clients: &mut JoinSet<()>,
     ) -> Result<()> {

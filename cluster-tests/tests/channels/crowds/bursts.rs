@@ -80,7 +80,7 @@ impl Site {
             }
             Ok(())
         };
-        let result = check((gateway, limit_mib), crowd, serve).await;
+        let result = check(gateway, limit_mib, crowd, serve).await;
         self.cluster.kill_gateway("g2").await?;
         result
     }
@@ -97,7 +97,8 @@ fn limited(cluster: &Cluster, limit_mib: usize) -> Command {
 
 /// Serves others in rounds beside a crowd, and checks the memory of their gateway.
 async fn check(
-    (gateway, limit_mib): (&Dev, usize),
+    gateway: &Dev,
+    limit_mib: usize,
     crowd: impl FnOnce() -> JoinSet<()>,
     mut serve: impl AsyncFnMut(usize) -> Result<()>,
 ) -> Result<()> {
@@ -270,5 +271,5 @@ async fn a_burst_of_hashtags_stays_within_the_limit_and_others_are_served() -> R
     };
     let accounts = 0..if is_soak() { 3_000 } else { 1_000 };
     let crowd = Target::of(gateway, None).play_all(accounts.map(hashtags));
-    check((gateway, 128), crowd, serve).await
+    check(gateway, 128, crowd, serve).await
 }

@@ -5,22 +5,23 @@ use proto::namespace::ClientHistory;
 use proto::rules::ChannelRules;
 
 use super::limits::check_length;
+use super::policy::OptionNames;
 use super::policy::{Namespace, Openness, has_members, plain_kind, require};
 use super::{Caller, Denial, DenyReason, Principal, Proof};
 use crate::token::Grant;
 
-const HISTORY: [&str; 2] = [
-    "allow_history_for_subscriber",
-    "allow_history_for_anonymous",
-];
-const PRESENCE: [&str; 2] = [
-    "allow_presence_for_subscriber",
-    "allow_presence_for_anonymous",
-];
-const PUBLISH: [&str; 2] = [
-    "allow_publish_for_subscriber",
-    "allow_publish_for_anonymous",
-];
+const HISTORY: OptionNames = OptionNames {
+    for_subscriber: "allow_history_for_subscriber",
+    for_anonymous: "allow_history_for_anonymous",
+};
+const PRESENCE: OptionNames = OptionNames {
+    for_subscriber: "allow_presence_for_subscriber",
+    for_anonymous: "allow_presence_for_anonymous",
+};
+const PUBLISH: OptionNames = OptionNames {
+    for_subscriber: "allow_publish_for_subscriber",
+    for_anonymous: "allow_publish_for_anonymous",
+};
 
 /// Something that needs an authorisation.
 pub trait Action: Sized {

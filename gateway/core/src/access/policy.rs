@@ -161,11 +161,11 @@ impl<'a> Namespace<'a> {
     }
 
     /// Whether a user has a right. A channel whose name protects it is only open to its subscribers,
-    /// and to the users that the name lists. `names`: the options for subscribers and for anonymous clients.
+    /// and to the users that the name lists.
     pub(super) fn check_right(
         self,
         right: Right,
-        [of_subscriber, of_anonymous]: [&'static str; 2],
+        names: OptionNames,
         user: &str,
         is_subscribed: bool,
     ) -> Result<(), DenyReason> {
@@ -176,11 +176,11 @@ impl<'a> Namespace<'a> {
                 == Some(true);
         require(
             right.for_client || right.for_subscriber,
-            DenyReason::NeedsOption(of_subscriber),
+            DenyReason::NeedsOption(names.for_subscriber),
         )?;
         require(
             right.for_anonymous || !user.is_empty(),
-            DenyReason::NeedsOption(of_anonymous),
+            DenyReason::NeedsOption(names.for_anonymous),
         )?;
         require(
             is_subscribed || right.for_client && !is_protected,
@@ -217,4 +217,11 @@ impl Openness {
             Err(_) => Self::Closed,
         }
     }
+}
+
+/// The options that give a [`Right`], for the message of a refusal.
+#[derive(Clone, Copy)]
+pub(super) struct OptionNames {
+    pub(super) for_subscriber: &'static str,
+    pub(super) for_anonymous: &'static str,
 }

@@ -68,15 +68,16 @@ impl Attachment {
         if counting.set_total(count) {
             self.send_count(self.workers(), steps);
         }
-        self.set_total((count, false), steps);
+        self.set_total(count, false, steps);
     }
 
     /// The owner has answered the question of the first counted member.
     pub(crate) fn take_counts(&mut self, counts: &ChannelCounts, steps: &mut Vec<Step>) {
-        self.set_total((counts.subscribers, false), steps);
+        self.set_total(counts.subscribers, false, steps);
         // The owner learns of that member a moment later.
         self.set_total(
-            (counts.users.saturating_add(counts.counted.max(1)), true),
+            counts.users.saturating_add(counts.counted.max(1)),
+            true,
             steps,
         );
     }
@@ -110,7 +111,7 @@ impl Attachment {
             if std::mem::take(&mut counting.is_total_due) || is_new {
                 self.send_count(self.workers(), steps);
             }
-            self.set_total((total, true), steps);
+            self.set_total(total, true, steps);
         }
     }
 
@@ -139,9 +140,9 @@ impl Attachment {
         }
     }
 
-    fn set_total(&mut self, total: (u32, bool), steps: &mut Vec<Step>) {
+    fn set_total(&mut self, count: u32, has_list: bool, steps: &mut Vec<Step>) {
         if let Some(presence) = &mut self.presence {
-            presence.set_total(total, &self.stream, steps);
+            presence.set_total(count, has_list, &self.stream, steps);
         }
     }
 }

@@ -164,7 +164,8 @@ impl Presence {
     /// The owner has sent the number of members, of a channel with a list or of one without.
     pub(super) fn set_total(
         &mut self,
-        (count, has_list): (u32, bool),
+        count: u32,
+        has_list: bool,
         stream: &Stream,
         steps: &mut Vec<Step>,
     ) {

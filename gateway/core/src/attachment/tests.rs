@@ -681,7 +681,7 @@ fn answer(head: u64, since: Since, kept: u64) -> Joined {
 }
 
 /// Whether a cursor was answered after this number of steps.
-fn answered(steps: &[Step], (asked, since): (Position, usize)) -> bool {
+fn answered(steps: &[Step], asked: Position, since: usize) -> bool {
     let is_answer = |step: &Step| matches!(step, Step::Resumed { cursor, .. } if *cursor == asked);
     steps[since..].iter().any(is_answer)
 }
@@ -720,7 +720,7 @@ proptest! {
             }
             // A worker has at most one question. Its cursor can be ahead of this gateway.
             if let Some(missed) = moment.comes_back
-                && asked.is_none_or(|asked| answered(&steps, asked))
+                && asked.is_none_or(|(cursor, since)| answered(&steps, cursor, since))
             {
                 let cursor = at(head.saturating_sub(missed));
                 asked = Some((cursor, steps.len()));
@@ -736,7 +736,7 @@ proptest! {
                 on_its_way = Some((time + 1 + delay, answer(head, attachment.asked_since(), kept)));
             }
         }
-        prop_assert!(asked.is_none_or(|asked| answered(&steps, asked)), "everybody is answered");
+        prop_assert!(asked.is_none_or(|(cursor, since)| answered(&steps, cursor, since)), "everybody is answered");
         let mut expected = 1;
         for step in &steps {
             match step {

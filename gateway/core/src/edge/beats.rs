@@ -53,6 +53,14 @@ struct ShardDeliveries {
     is_changed: bool,
 }
 
+/// What a gateway says about itself in its beats.
+pub(super) struct Sender<'a> {
+    pub(super) me: &'a GatewayRef,
+    pub(super) cluster: &'a Cluster,
+    pub(super) owners: &'a Owners,
+    pub(super) channels: &'a Channels,
+}
+
 impl Beats {
     pub(super) fn new(shards: u16) -> Self {
         let deliveries = (0..shards).map(|shard| ShardDeliveries {
@@ -75,10 +83,16 @@ impl Beats {
     pub(super) fn send(
         &mut self,
         now: Timestamp,
-        (me, cluster, owners): (&GatewayRef, &Cluster, &Owners),
-        (channels, passes): (&Channels, &mut Passes),
+        sender: Sender<'_>,
+        passes: &mut Passes,
         effects: &mut Vec<Effect>,
     ) {
+        let Sender {
+            me,
+            cluster,
+            owners,
+            channels,
+        } = sender;
         let beat = |interest| GatewayBeat {
             from: me.clone(),
             cluster: cluster.uuid,

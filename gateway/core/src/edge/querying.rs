@@ -148,7 +148,8 @@ impl Queries {
         &mut self,
         context: &mut Context<'_>,
         channels: &mut Channels,
-        (id, allowance): (u64, u32),
+        id: u64,
+        allowance: u32,
     ) -> Option<u64> {
         self.pending.get_mut(&id)?.deferred_under.take()?;
         let query = self.pending.remove(&id)?;

@@ -117,7 +117,7 @@ pub(super) fn verify(
     }
     terms.expire_at = terms.expire_at.or(exp);
     let issued_at = date(claims, "iat").unwrap_or_default();
-    Ok(Grant::of_terms(terms, (issued_at, exp), now))
+    Ok(Grant::of_terms(terms, issued_at, exp, now))
 }
 
 /// A time, which Centrifugo also reads from a text, and before 1970.

@@ -198,13 +198,13 @@ impl Grant {
         Ok(grant)
     }
 
-    /// The grant of a token for Centrifuge. It has no patterns. `claims`: its `iat` and its `exp`.
+    /// The grant of a token for Centrifuge. It has no patterns.
     pub(super) fn of_terms(
         terms: Terms,
-        claims: (Option<u64>, Option<u64>),
+        issued_at: Option<u64>,
+        exp: Option<u64>,
         now: UnixTime,
     ) -> Self {
-        let (issued_at, exp) = claims;
         let user = Some(&terms.user).filter(|id| !id.is_empty());
         Self {
             user: user.map(|id| User {

@@ -55,7 +55,8 @@ impl Cause {
     fn postpones(
         self,
         broadcast: &Broadcast,
-        (outbox, open): (&Outbox, &OpenClient),
+        outbox: &Outbox,
+        open: &OpenClient,
         room: usize,
     ) -> bool {
         let is_full = match self {
@@ -149,7 +150,7 @@ impl<S: io::Write> Delivery<'_, S> {
                 self.end_user(recipient, broadcast, reason);
                 continue;
             }
-            if cause.postpones(broadcast, (&client.output.outbox, open), room)
+            if cause.postpones(broadcast, &client.output.outbox, open, room)
                 && view.encoding.encoder().is_replayable
             {
                 client.is_behind = true;

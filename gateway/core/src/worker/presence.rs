@@ -262,7 +262,8 @@ impl Presence {
     pub(super) fn exit(
         &mut self,
         channels: &Channels,
-        (index, connection): (ConnectionIndex, ConnectionId),
+        index: ConnectionIndex,
+        connection: ConnectionId,
         key: &ChannelKey,
         is_repeated: bool,
     ) {

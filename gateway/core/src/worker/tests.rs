@@ -278,7 +278,7 @@ impl Bench {
         while let Some(slice) = self.worker.next_slice() {
             let deliveries = self.worker.deliver(&slice, effects);
             self.worker
-                .finish(&slice, deliveries, (Duration::ZERO, UnixTime(0)), effects);
+                .finish(&slice, deliveries, Duration::ZERO, UnixTime(0), effects);
         }
         self.worker.flush(effects);
     }

@@ -153,7 +153,7 @@ impl Api {
         head: &Parts,
         body: &mut Body,
     ) -> Result<Response, Problem> {
-        credentials::check(self.context(), (&self.app, settings), app, head)?;
+        credentials::check(self.context(), &self.app, settings, app, head)?;
         if head.method != Method::POST {
             return Err(Problem::method_not_allowed("POST"));
         }

@@ -158,7 +158,8 @@ pub(super) async fn history(
 pub(super) async fn missed(
     context: &Context,
     authorization: &Authorization<Subscribe>,
-    (mut from, until): (ReadFrom, Offset),
+    mut from: ReadFrom,
+    until: Offset,
 ) -> Result<Found, Refusal> {
     let mut room = AnswerRoom::new(&context.answers, &authorization.key().app, Party::Clients);
     let (mut messages, mut bytes) = (Vec::new(), 0);
@@ -290,7 +291,8 @@ pub(super) async fn channels(
     let of_shard = |shard| {
         listing::of_shard(
             &context.mesh,
-            (&app.id, prefix),
+            &app.id,
+            prefix,
             ShardId(shard),
             None,
             usize::MAX,

@@ -180,7 +180,8 @@ impl Task {
                 let message = self.audience.filter(
                     UnixTime::now(),
                     &broadcast.key.channel,
-                    (publication, status),
+                    publication,
+                    status,
                     &relations,
                 );
                 message.store_in(broadcast);

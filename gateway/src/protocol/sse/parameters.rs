@@ -67,7 +67,8 @@ fn newest_cursor(ids: &[Cow<'_, str>], channels: usize) -> Result<Vec<Option<Pos
 pub(super) fn stream_parameters(
     uri: &Uri,
     headers: &HeaderMap,
-    (bounds, alphabet): (&Bounds, Alphabet),
+    bounds: &Bounds,
+    alphabet: Alphabet,
 ) -> Result<Stream, (ErrorCode, String)> {
     let bad = |message: String| (ErrorCode::BadRequest, message);
     let mut last_event_ids: Vec<Cow<'_, str>> = Vec::new();
@@ -121,16 +122,12 @@ mod tests {
 
     fn parameters(query: &str) -> Result<(Vec<String>, bool), ErrorCode> {
         let uri: Uri = format!("/app/k/sse?{query}").parse().unwrap();
-        stream_parameters(
-            &uri,
-            &HeaderMap::new(),
-            (&Bounds::default(), Alphabet::Basic),
-        )
-        .map(|stream| {
-            let channels = stream.channels.iter().map(ToString::to_string);
-            (channels.collect(), stream.envelope)
-        })
-        .map_err(|(code, _)| code)
+        stream_parameters(&uri, &HeaderMap::new(), &Bounds::default(), Alphabet::Basic)
+            .map(|stream| {
+                let channels = stream.channels.iter().map(ToString::to_string);
+                (channels.collect(), stream.envelope)
+            })
+            .map_err(|(code, _)| code)
     }
 
     #[test]
@@ -141,7 +138,7 @@ mod tests {
             if let Some(header) = header {
                 headers.insert("last-event-id", header.parse().unwrap());
             }
-            let stream = stream_parameters(&uri, &headers, (&Bounds::default(), Alphabet::Basic))
+            let stream = stream_parameters(&uri, &headers, &Bounds::default(), Alphabet::Basic)
                 .map_err(|(code, _)| code)?;
             Ok(stream.cursor[0].map(|position| position.offset.0))
         };

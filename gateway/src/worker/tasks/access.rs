@@ -112,9 +112,9 @@ impl Access {
 }
 
 fn dated(mut connections: Vec<Connection>) -> Vec<Connection> {
-    let now = (Timestamp::now(), UnixTime::now());
+    let (now, wall) = (Timestamp::now(), UnixTime::now());
     for connection in &mut connections {
-        connection.date(now);
+        connection.date(now, wall);
     }
     connections
 }

@@ -56,14 +56,14 @@ pub struct Recovery {
 
 impl Recovery {
     /// Begins without shards. Publications have aged by the wall clock since they were written.
-    pub fn new(node: NodeId, namespaces: Arc<Namespaces>, now: (Timestamp, UnixTime)) -> Self {
+    pub fn new(node: NodeId, namespaces: Arc<Namespaces>, now: Timestamp, wall: UnixTime) -> Self {
         let ages_from_latest = namespaces.iter().any(|it| it.history.ages_from_latest);
         Self {
             node,
             rules: namespaces.durable_digest(),
             ages_from_latest,
             namespaces,
-            now,
+            now: (now, wall),
             shards: BTreeMap::new(),
             ended: BTreeSet::new(),
         }
@@ -189,7 +189,8 @@ mod tests {
             let mut recovery = Recovery::new(
                 "n".parse().unwrap(),
                 Arc::default(),
-                (Timestamp(0), UnixTime(0)),
+                Timestamp(0),
+                UnixTime(0),
             );
             for entry in &format::decode(&segment).unwrap().entries {
                 recovery.replay(entry).unwrap();

@@ -104,8 +104,10 @@ impl Handoff {
     /// over.
     pub fn stop(
         now: Timestamp,
-        (shard, fence): (ShardId, Fence),
-        (mut replication, unreplicated): (Replication, Vec<Record>),
+        shard: ShardId,
+        fence: Fence,
+        mut replication: Replication,
+        unreplicated: Vec<Record>,
         namespaces: &Namespaces,
     ) -> Option<Self> {
         replication.stop();
@@ -150,8 +152,7 @@ impl Handoff {
             }
             Input::Reopened(node) => {
                 self.replication.reopened(&node);
-                self.replication
-                    .replicate((self.shard, self.fence), effects);
+                self.replication.replicate(self.shard, self.fence, effects);
             }
         }
         if !self.is_done() && now.since(self.since) >= HANDOFF_TIMEOUT {
@@ -165,14 +166,16 @@ impl Handoff {
         let Stage::Handing(to) = self.stage.clone() else {
             return;
         };
-        let place = (self.shard, self.fence);
-        if let Some(part) = self.replication.release_to(&to, place, &self.unreplicated) {
+        if let Some(part) =
+            self.replication
+                .release_to(&to, self.shard, self.fence, &self.unreplicated)
+        {
             effects.push(Effect::Worker(ToWorker::Released(self.shard)));
             effects.push(Effect::Egress(ToEgress::Release { to, part }));
             self.become_stage(Stage::Done);
         } else if self.may_have_unreplicated {
             self.replication.hand_over(&to, &self.unreplicated);
-            self.replication.replicate(place, effects);
+            self.replication.replicate(self.shard, self.fence, effects);
         }
     }
 

@@ -45,7 +45,8 @@ impl Reports {
     /// Returns what a report adds to the previous one. Its fence must be the present one.
     pub fn take(
         &mut self,
-        (shard, fence): (ShardId, Fence),
+        shard: ShardId,
+        fence: Fence,
         from: &GatewayRef,
         fanout: Fanout,
     ) -> Fanout {
@@ -135,8 +136,6 @@ mod tests {
         }
     }
 
-    const PLACE: (ShardId, Fence) = (ShardId(1), Fence(1));
-
     fn fanout(deliveries: u64) -> Fanout {
         Fanout {
             deliveries,
@@ -149,7 +148,7 @@ mod tests {
         let mut reports = Reports::default();
         let mut counted = 0;
         for reported in [3, 3, 10, 7, 12] {
-            let added = reports.take(PLACE, &gateway(1), fanout(reported));
+            let added = reports.take(ShardId(1), Fence(1), &gateway(1), fanout(reported));
             counted += added.deliveries;
         }
         assert_eq!(counted, 12);
@@ -160,7 +159,9 @@ mod tests {
         let mut reports = Reports::default();
         let mut take = |incarnation, deliveries| {
             let from = gateway(incarnation);
-            reports.take(PLACE, &from, fanout(deliveries)).deliveries
+            reports
+                .take(ShardId(1), Fence(1), &from, fanout(deliveries))
+                .deliveries
         };
         assert_eq!(take(1, 5), 5);
         assert_eq!(take(2, 4), 4);
@@ -174,12 +175,12 @@ mod tests {
     #[test]
     fn a_shard_that_comes_back_is_counted_from_the_beginning() {
         let mut reports = Reports::default();
-        reports.take(PLACE, &gateway(1), fanout(5));
+        reports.take(ShardId(1), Fence(1), &gateway(1), fanout(5));
         reports.drop_shard(ShardId(1));
-        let added = reports.take(PLACE, &gateway(1), fanout(2));
+        let added = reports.take(ShardId(1), Fence(1), &gateway(1), fanout(2));
         assert_eq!(added, fanout(2));
         // The node has got the shard back before it noticed the loss.
-        let added = reports.take((ShardId(1), Fence(2)), &gateway(1), fanout(1));
+        let added = reports.take(ShardId(1), Fence(2), &gateway(1), fanout(1));
         assert_eq!(added, fanout(1));
     }
 

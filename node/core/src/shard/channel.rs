@@ -193,7 +193,8 @@ impl Channel {
         &self,
         since: Since,
         branches: &[Position],
-        (format, bytes_max): (Format, usize),
+        format: Format,
+        bytes_max: usize,
     ) -> (Position, MissedPublications) {
         let head = self.position();
         let (have, audience) = match since {
@@ -227,7 +228,8 @@ impl Channel {
         let past = self.history.since(
             have.offset,
             self.head,
-            (audience, format),
+            audience,
+            format,
             branches,
             bytes_max,
         );

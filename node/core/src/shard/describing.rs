@@ -86,7 +86,8 @@ impl Shard {
         Some(channel.since(
             since,
             self.channels.branches(channel),
-            (self.channels.format, usize::MAX),
+            self.channels.format,
+            usize::MAX,
         ))
     }
 

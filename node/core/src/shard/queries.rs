@@ -87,8 +87,9 @@ impl<'a> Queries<'a> {
             .as_ref()
             .map_or(0, |cached| cached.publication.bytes());
         let bytes_max = self.limit.share(MISSED_BYTES_MAX);
-        let within = (self.channels.format, bytes_max.saturating_sub(cached_bytes));
-        let (position, mut missed) = channel.since(since, self.channels.branches(channel), within);
+        let (format, room) = (self.channels.format, bytes_max.saturating_sub(cached_bytes));
+        let (position, mut missed) =
+            channel.since(since, self.channels.branches(channel), format, room);
         if let MissedPublications::Publications(publications) = &missed {
             let bytes: usize = publications
                 .iter()

@@ -314,7 +314,8 @@ impl Replication {
     pub fn release_to(
         &self,
         to: &NodeRef,
-        (shard, fence): (ShardId, Fence),
+        shard: ShardId,
+        fence: Fence,
         unreplicated: &[Arc<Record>],
     ) -> Option<Changes> {
         if self.lag() > 0 {
@@ -392,7 +393,7 @@ impl Replication {
     }
 
     /// Queues records that standbys have not been sent.
-    pub fn replicate(&mut self, (shard, fence): (ShardId, Fence), effects: &mut Vec<Effect>) {
+    pub fn replicate(&mut self, shard: ShardId, fence: Fence, effects: &mut Vec<Effect>) {
         for peer in &mut self.peers {
             if peer.outgoing > 0 {
                 let begin = peer.unconfirmed.len() - peer.outgoing;

@@ -65,7 +65,8 @@ impl Revocations {
     /// revocations as stay free, so it cannot take all the room of the others.
     pub(super) fn after(
         &self,
-        (now, wall): (Timestamp, UnixTime),
+        now: Timestamp,
+        wall: UnixTime,
         user: ChannelKey,
         change: Revocation,
     ) -> Option<UserRevocation> {

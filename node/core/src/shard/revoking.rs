@@ -125,7 +125,7 @@ impl<'a> Revoking<'a> {
         if standby == Standby::Require && !self.replication.is_protected() {
             return Err(Refusal::NoStandby);
         }
-        let changed = (self.revocations).after((self.now, accepted_at), user, change);
+        let changed = (self.revocations).after(self.now, accepted_at, user, change);
         let changed = changed.ok_or(Refusal::RevocationsFull)?;
         let before = self.revocations.revision();
         self.revocations.insert(self.now, [changed.clone()]);

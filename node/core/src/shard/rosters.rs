@@ -26,7 +26,7 @@ pub(super) struct Rosters {
 struct MemberCounts(BTreeMap<GatewayRef, [usize; 2]>);
 
 impl MemberCounts {
-    fn add(&mut self, (gateway, is_confirmed): (&GatewayRef, bool)) {
+    fn add(&mut self, gateway: &GatewayRef, is_confirmed: bool) {
         let counts = match self.0.get_mut(gateway) {
             Some(counts) => counts,
             None => self.0.entry(gateway.clone()).or_default(),
@@ -34,7 +34,7 @@ impl MemberCounts {
         counts[usize::from(is_confirmed)] += 1;
     }
 
-    fn remove(&mut self, (gateway, is_confirmed): (&GatewayRef, bool)) {
+    fn remove(&mut self, gateway: &GatewayRef, is_confirmed: bool) {
         let counts = self.0.get_mut(gateway).expect("each member is counted");
         counts[usize::from(is_confirmed)] -= 1;
         if *counts == [0; 2] {
@@ -200,11 +200,11 @@ impl Rosters {
         let (before, members_before) = (account(&roster), roster.members());
         roster
             .sources(member)
-            .for_each(|source| self.by_gateway.remove(source));
+            .for_each(|(gateway, is_confirmed)| self.by_gateway.remove(gateway, is_confirmed));
         change(&mut roster);
         roster
             .sources(member)
-            .for_each(|source| self.by_gateway.add(source));
+            .for_each(|(gateway, is_confirmed)| self.by_gateway.add(gateway, is_confirmed));
         self.usage
             .change(Some(&key.app), &before, &account(&roster));
         if key.channel.kind() != ChannelKind::User {

@@ -61,7 +61,8 @@ impl Tombstones {
         // Taken entries accumulate when channels are created and dropped again and again.
         if self.order.len() > 2 * self.stones.len() + 64 {
             let stones = &self.stones;
-            self.order.retain(|entry| is_current(stones, *entry));
+            self.order
+                .retain(|(at, name)| is_current(stones, *at, *name));
         }
     }
 
@@ -120,7 +121,7 @@ impl Tombstones {
     pub fn pieces(&self, now: Timestamp) -> impl Iterator<Item = TombstonePiece> {
         let order = self.order.iter();
         order
-            .filter(|entry| is_current(&self.stones, **entry))
+            .filter(|(at, name)| is_current(&self.stones, *at, *name))
             .filter_map(move |(at, name)| {
                 let LastPosition {
                     position,
@@ -168,7 +169,7 @@ impl Tombstones {
     /// Forgets the oldest tombstone, unless it was taken.
     fn forget_first(&mut self) {
         if let Some(entry) = self.order.pop_front()
-            && is_current(&self.stones, entry)
+            && is_current(&self.stones, entry.0, entry.1)
         {
             self.stones.remove(&entry.1);
             self.forgetful = true;
@@ -176,7 +177,7 @@ impl Tombstones {
     }
 }
 
-fn is_current(stones: &HashMap<u64, Tombstone>, (at, name): (Timestamp, u64)) -> bool {
+fn is_current(stones: &HashMap<u64, Tombstone>, at: Timestamp, name: u64) -> bool {
     stones
         .get(&name)
         .is_some_and(|stone| stone.inserted_at == at)

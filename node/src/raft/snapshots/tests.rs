@@ -108,7 +108,7 @@ impl Follower {
             metrics: metrics.clone(),
         };
         let (shows, shown) = watch::channel(Arc::default());
-        let state = State::new((snapshots, applied), shows, metrics);
+        let state = State::new(snapshots, applied, shows, metrics);
         let config = Arc::new(Config::default().validate().unwrap());
         let raft = Raft::new(ME, config, NoNetwork, log, state).await.unwrap();
         Self { raft, shown, store }
@@ -210,7 +210,7 @@ async fn an_older_snapshot_does_not_replace_a_later_one() {
     let metrics = RaftMetrics::register(&prometheus::Registry::new()).unwrap();
     let (snapshots, _) = Snapshots::open(store.clone()).unwrap();
     let shown = watch::Sender::new(Arc::default());
-    let mut state = State::new((snapshots.clone(), applied(5)), shown, metrics);
+    let mut state = State::new(snapshots.clone(), applied(5), shown, metrics);
     let mut being_made = state.get_snapshot_builder().await;
     let bytes = rmp_serde::to_vec(&applied(10)).unwrap();
     let meta = SnapshotMeta::default();

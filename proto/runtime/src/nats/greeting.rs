@@ -41,13 +41,12 @@ pub(super) enum Greeting {
 
 /// Connects to a server and reads its greeting.
 pub(super) async fn greeting(host: &str, port: u16) -> Greeting {
-    let place = (host, port);
-    let found = timeout(STEP, lookup_host(place)).await;
+    let found = timeout(STEP, lookup_host((host, port))).await;
     let address = found.ok().and_then(|found| found.ok()?.next());
     if address.is_none() {
         return Greeting::Unresolved;
     }
-    match first_bytes(place, &[]).await {
+    match first_bytes(host, port, &[]).await {
         Err(error) => Greeting::Unreachable(error.to_string()),
         Ok(words) if words.starts_with(b"INFO ") => {
             // A flat JSON object without spaces. Missing members are false.
@@ -59,7 +58,7 @@ pub(super) async fn greeting(host: &str, port: u16) -> Greeting {
             }
         }
         Ok(words) if !words.is_empty() => Greeting::Foreign,
-        Ok(_) => match first_bytes(place, &client_hello(host)).await {
+        Ok(_) => match first_bytes(host, port, &client_hello(host)).await {
             Ok(words) => match words.first() {
                 Some(first) if TLS_RECORDS.contains(first) => Greeting::TlsFirst,
                 Some(_) => Greeting::Foreign,
@@ -72,8 +71,8 @@ pub(super) async fn greeting(host: &str, port: u16) -> Greeting {
 
 /// Sends some bytes and returns the first bytes of the answer; an empty one after a
 /// timeout.
-async fn first_bytes(place: (&str, u16), sent: &[u8]) -> io::Result<Vec<u8>> {
-    let connected = timeout(STEP, TcpStream::connect(place)).await;
+async fn first_bytes(host: &str, port: u16, sent: &[u8]) -> io::Result<Vec<u8>> {
+    let connected = timeout(STEP, TcpStream::connect((host, port))).await;
     let mut stream = connected.map_err(|_| io::Error::other("no answer"))??;
     stream.write_all(sent).await?;
     let mut words = vec![0; 4_096];

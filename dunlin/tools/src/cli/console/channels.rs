@@ -63,7 +63,8 @@ impl Pages {
     /// returns the rows so far and its value, and `append` adds a page.
     fn read<T: serde::de::DeserializeOwned>(
         &self,
-        (route, cursor): (Url<T>, &str),
+        route: Url<T>,
+        cursor: &str,
         state: fn(&T) -> (usize, &Option<String>),
         append: fn(&mut T, T),
     ) -> Result<T, Failure> {
@@ -87,7 +88,8 @@ pub(super) fn list(ListOptions { prefix, app, pages }: &ListOptions) -> Result<(
         .with("app", &app.id(&pages.at))
         .with_optional("prefix", prefix.as_ref());
     let mut found = pages.read::<ChannelList>(
-        (route, "after"),
+        route,
+        "after",
         |all| (all.channels.len(), &all.next),
         |all, page| {
             all.channels.extend(page.channels);
@@ -116,7 +118,8 @@ pub(super) fn list(ListOptions { prefix, app, pages }: &ListOptions) -> Result<(
 pub(super) fn members(MemberOptions { channel, pages }: &MemberOptions) -> Result<(), Failure> {
     let route = route_of(channel, &routes::MEMBERS, &pages.at)?;
     let found = pages.read::<MemberList>(
-        (route, "after"),
+        route,
+        "after",
         |all| (all.members.len(), &all.next),
         |all, page| {
             all.members.extend(page.members);
@@ -139,7 +142,8 @@ pub(super) fn history(options: &HistoryOptions) -> Result<(), Failure> {
         .with_optional("search", options.search.as_ref())
         .with_optional("event", options.event.as_ref());
     let found = options.pages.read::<History>(
-        (route, "before"),
+        route,
+        "before",
         |all| (all.messages.len(), &all.next),
         |all, page| {
             all.messages.extend(page.messages);

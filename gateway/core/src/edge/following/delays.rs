@@ -111,7 +111,7 @@ impl Following<'_> {
         let (shard, context) = (self.queries.shard(id)?, &mut self.context);
         let id = self
             .queries
-            .send_with_allowance(context, self.channels, (id, bytes))?;
+            .send_with_allowance(context, self.channels, id, bytes)?;
         Some((shard, RequestId::Query(id)))
     }
 }

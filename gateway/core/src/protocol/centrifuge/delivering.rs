@@ -135,8 +135,8 @@ impl Centrifuge {
         if gets_own_join {
             self.send_own_join(channel, context);
         }
-        if let (Some(authorization), Some(lacking)) = (authorization, lacking) {
-            self.catch_up(authorization, number, lacking, context);
+        if let (Some(authorization), Some((from, until))) = (authorization, lacking) {
+            self.catch_up(authorization, number, from, until, context);
         }
         self.pass(channel, None, context);
         included

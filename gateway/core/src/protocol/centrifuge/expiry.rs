@@ -63,7 +63,8 @@ impl Expiry {
         has_patterns: bool,
         options: &Options,
         settings: &Settings,
-        (wall, now): (UnixTime, Timestamp),
+        wall: UnixTime,
+        now: Timestamp,
     ) -> Result<Option<Self>, Refusal> {
         match terms.valid_for(wall) {
             Some(Duration::ZERO) => Err(error::EXPIRED.into()),
@@ -375,12 +376,18 @@ impl Centrifuge {
                 Err(error::EXPIRED.into())
             }
             Ok(found) => self.check_terms(channel, found).and_then(|terms| {
-                let (times, has_patterns) = ((answer.now, context.now), found.patterns().is_some());
+                let has_patterns = found.patterns().is_some();
                 if has_patterns {
                     self.authorize_by(channel, found, context)?;
                 }
-                let expiry =
-                    Expiry::of_subscription(&terms, has_patterns, options, settings, times)?;
+                let expiry = Expiry::of_subscription(
+                    &terms,
+                    has_patterns,
+                    options,
+                    settings,
+                    answer.now,
+                    context.now,
+                )?;
                 Ok((expiry, terms))
             }),
         };

@@ -193,7 +193,7 @@ impl Centrifuge {
         let number = subscription.number;
         context.act(Action::Filter(channel.clone(), CHOSEN));
         let authorization = self.authorize(channel.as_str(), Proof::Order, context)?;
-        self.catch_up(authorization, number, (from, given.after), context);
+        self.catch_up(authorization, number, from, given.after, context);
         Ok(())
     }
 
@@ -215,7 +215,7 @@ impl Centrifuge {
         let authorization = self.authorize(channel.as_str(), Proof::Order, context)?;
         let options = access::options(settings, channel)?;
         let expiry =
-            Expiry::of_subscription(&terms, false, options, settings, (ordered_at, context.now))?;
+            Expiry::of_subscription(&terms, false, options, settings, ordered_at, context.now)?;
         // The last subscription may have got publications before the order that ended it.
         let mut ended = self.extras.iter().flat_map(|extras| &extras.ended);
         let passed = ended.find(|(name, _)| name == channel).map(|(_, at)| *at);
@@ -236,7 +236,8 @@ impl Centrifuge {
         &self,
         authorization: Authorization<Subscribe>,
         number: u32,
-        (from, until): (Position, Position),
+        from: Position,
+        until: Position,
         context: &mut Context<'_>,
     ) {
         let then = Continuation::CatchUp(authorization.channel().clone(), number);

@@ -31,6 +31,17 @@ pub enum ControlMessage<'a> {
     Commands(Bytes),
 }
 
+/// A call of the server API that concerns a session.
+struct ApiCall<'a> {
+    method: &'a str,
+    target: Target,
+    terms: Terms,
+    /// When the gateway accepted it.
+    wall: UnixTime,
+    /// Of the channel that it is about.
+    position: Option<Position>,
+}
+
 /// The parts of a request that are not [`Terms`].
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
@@ -114,14 +125,20 @@ impl Centrifuge {
                 let position = content.tags().get(POSITION).and_then(|it| it.parse().ok());
                 self.attempt(context, |session, settings, context| {
                     match (serde_json::from_str(json), serde_json::from_str(json)) {
-                        (Ok(target), Ok(terms)) => session.perform(
-                            method,
-                            target,
-                            terms,
-                            (publication.accepted_at, position),
-                            settings,
-                            context,
-                        ),
+                        (Ok(target), Ok(terms)) => {
+                            let wall = publication.accepted_at;
+                            session.perform(
+                                ApiCall {
+                                    method,
+                                    target,
+                                    terms,
+                                    wall,
+                                    position,
+                                },
+                                settings,
+                                context,
+                            )
+                        }
                         _ => Ok(()),
                     }
                 })
@@ -133,13 +150,17 @@ impl Centrifuge {
 
     fn perform(
         &mut self,
-        method: &str,
-        target: Target,
-        terms: Terms,
-        (wall, position): (UnixTime, Option<Position>),
+        call: ApiCall<'_>,
         settings: &Settings,
         context: &mut Context<'_>,
     ) -> Result<(), Refusal> {
+        let ApiCall {
+            method,
+            target,
+            terms,
+            wall,
+            position,
+        } = call;
         let client = context.connection.id().to_string();
         let session = self
             .extras

@@ -190,9 +190,15 @@ impl Centrifuge {
             (Ok(found), _) => self.check_terms(channel, found).and_then(|terms| {
                 let authorization = self.authorize_by(channel, found, context)?;
                 let options = access::options(settings, channel)?;
-                let (times, has_patterns) = ((answer.now, context.now), found.patterns().is_some());
-                let expiry =
-                    Expiry::of_subscription(&terms, has_patterns, options, settings, times)?;
+                let has_patterns = found.patterns().is_some();
+                let expiry = Expiry::of_subscription(
+                    &terms,
+                    has_patterns,
+                    options,
+                    settings,
+                    answer.now,
+                    context.now,
+                )?;
                 if let Some(subscription) = self.subscriptions.get_mut(channel) {
                     subscription.grant = found.patterns().cloned();
                 }

@@ -114,7 +114,8 @@ impl Audience {
         &self,
         now: UnixTime,
         channel: &ChannelName,
-        (publication, status): (&Publication, Status),
+        publication: &Publication,
+        status: Status,
         relations: &[Relation],
     ) -> Message {
         let excluded: HashSet<AccountId> = relations

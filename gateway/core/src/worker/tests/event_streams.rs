@@ -169,12 +169,7 @@ fn a_retained_publication_that_is_ahead_is_no_miss_and_comes_in_its_turn() {
 proptest! {
     /// The channels of a stream and of its user attach in any order, between publications and timeouts.
     #[test]
-    fn the_id_of_a_stream_never_goes_back(
-        first in prop::sample::select(vec!["cache-room", "room"]),
-        kept in prop::option::of(7_u64..9),
-        [has_second, has_user, envelope, resumes]: [bool; 4],
-        turns in prop::collection::vec((0_usize..3, any::<bool>()), 3),
-    ) {
+    fn the_id_of_a_stream_never_goes_back(first in prop::sample::select(vec!["cache-room", "room"]), kept in prop::option::of(7_u64..9), has_second: bool, has_user: bool, envelope: bool, resumes: bool, turns in prop::collection::vec((0_usize..3, any::<bool>()), 3)) {
         let channels = &[first, "second"][..=usize::from(has_second)];
         let mut bench = Bench::new(Slow::Disconnect);
         let (_, socket) = bench.admit(app(), sse::session(sse::Request {

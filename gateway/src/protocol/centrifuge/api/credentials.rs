@@ -28,7 +28,8 @@ type Refused = (ErrorCode, &'static str);
 
 pub(super) fn check(
     context: &Context,
-    (app, settings): (&App, &Settings),
+    app: &App,
+    settings: &Settings,
     path: AppPath<'_>,
     head: &Parts,
 ) -> Result<(), Problem> {

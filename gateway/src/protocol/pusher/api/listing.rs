@@ -87,7 +87,8 @@ async fn list(context: &Context, id: &str, head: &Parts) -> Result<Bytes, Proble
             .map(|(_, name)| name);
         of_shard(
             &context.mesh,
-            (&request.app, &request.prefix),
+            &request.app,
+            &request.prefix,
             shard,
             after,
             request.limit.unwrap_or(usize::MAX),

@@ -97,7 +97,7 @@ pub(crate) async fn handle(
     let unread = !body.is_end_stream();
     let mut response = if head.method == Method::POST {
         let count = PublishCount::new(&context.metrics, Source::Http);
-        let answered = answer(context, app, (head, body), kind, &count).await;
+        let answered = answer(context, app, head, body, kind, &count).await;
         let outcome = answered
             .as_ref()
             .map_or_else(Problem::outcome, Problem::outcome_of);
@@ -133,7 +133,8 @@ pub(crate) async fn handle(
 async fn answer(
     context: &Context,
     app: Option<&Arc<App>>,
-    (head, body): (&Parts, Body),
+    head: &Parts,
+    body: Body,
     kind: Kind,
     count: &Arc<PublishCount>,
 ) -> Result<Result<Response, Problem>, Problem> {

@@ -64,7 +64,7 @@ async fn terminate(
         )
     };
     let id = id.or_else(by_key).unwrap_or_default();
-    let ended = end_all(&context, [&id, &prefix, &user], &head, &mut body).await;
+    let ended = end_all(&context, &id, &prefix, &user, &head, &mut body).await;
     conclude(&context, &id, &head, &body, ended.map(|()| Json(json!({}))))
 }
 
@@ -72,12 +72,14 @@ async fn terminate(
 /// gateways. `prefix`: the part of the path that names the app.
 async fn end_all(
     context: &Context,
-    [id, prefix, user]: [&str; 3],
+    id: &str,
+    prefix: &str,
+    user: &str,
     head: &Parts,
     body: &mut Body,
 ) -> Result<(), Problem> {
     let path = format!("{prefix}/users/{user}/terminate_connections");
-    let (_, user, _) = authorize(context, [id, user, &path], head, body).await?;
+    let (_, user, _) = authorize(context, id, user, &path, head, body).await?;
     context.mesh.disconnect(user).await.map_err(|code| {
         let message = "connections of the user may still be open; repeat the request";
         Problem::new(code, message)
@@ -92,7 +94,7 @@ async fn revoke(
     let (head, mut body) = request.into_parts();
     let revoked = async {
         let path = format!("/apps/{id}/users/{user}/revoke");
-        let (app, user, body) = authorize(&context, [&id, &user, &path], &head, &mut body).await?;
+        let (app, user, body) = authorize(&context, &id, &user, &path, &head, &mut body).await?;
         let bad = |why: String| Problem::new(ErrorCode::BadRequest, why);
         let request = RevokeRequest::parse(body.text()).map_err(bad)?;
         let change = request.check(&app, UnixTime::now());
@@ -108,7 +110,9 @@ async fn revoke(
 /// percent-encoding, but send it encoded. Both signatures are valid and mean the same user.
 async fn authorize(
     context: &Context,
-    [id, user, plain_path]: [&str; 3],
+    id: &str,
+    user: &str,
+    plain_path: &str,
     head: &Parts,
     body: &mut Body,
 ) -> Result<(Arc<App>, Authorization<Manage>, RequestBody), Problem> {

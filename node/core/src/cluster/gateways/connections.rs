@@ -120,7 +120,8 @@ mod tests {
     /// Receives echoes and beats in this period, and returns the sum at its end.
     fn run(
         gateways: &mut Gateways,
-        (from, to): (u64, u64),
+        from: u64,
+        to: u64,
         beats: &[(&str, u32)],
     ) -> Result<u64, Missing> {
         for now in (from..=to).step_by(500).map(Timestamp) {
@@ -138,14 +139,11 @@ mod tests {
     #[test]
     fn there_is_no_figure_without_the_bus_or_without_gateways() {
         let mut gateways = Gateways::default();
-        assert_eq!(
-            run(&mut gateways, (0, 1_500), &[("a", 3)]),
-            Err(Missing::Bus)
-        );
-        assert_eq!(run(&mut gateways, (2_000, 2_000), &[("a", 3)]), Ok(3));
+        assert_eq!(run(&mut gateways, 0, 1_500, &[("a", 3)]), Err(Missing::Bus));
+        assert_eq!(run(&mut gateways, 2_000, 2_000, &[("a", 3)]), Ok(3));
         assert_eq!(gateways.connections(Timestamp(3_000)), Err(Missing::Bus));
         assert_eq!(
-            run(&mut Gateways::default(), (0, 2_000), &[]),
+            run(&mut Gateways::default(), 0, 2_000, &[]),
             Err(Missing::All)
         );
     }
@@ -154,26 +152,26 @@ mod tests {
     fn a_gateway_that_stops_counts_only_while_it_sends_beats() {
         let (mut gateways, only_a) = (Gateways::default(), [("a", 3)]);
         assert_eq!(
-            run(&mut gateways, (0, 2_000), &[("a", 3), ("stopping", 4)]),
+            run(&mut gateways, 0, 2_000, &[("a", 3), ("stopping", 4)]),
             Ok(7)
         );
-        assert_eq!(run(&mut gateways, (2_500, 4_000), &only_a), Ok(3));
+        assert_eq!(run(&mut gateways, 2_500, 4_000, &only_a), Ok(3));
         let mut gone = Gone::default();
         gone.declare(1, gateway("stopping"));
         gateways.lose(&Arc::new(gone));
-        assert_eq!(run(&mut gateways, (4_500, 4_500), &only_a), Ok(3));
+        assert_eq!(run(&mut gateways, 4_500, 4_500, &only_a), Ok(3));
     }
 
     #[test]
     fn a_silent_gateway_never_lowers_the_figure_within_a_minute() {
         let (mut gateways, only_a) = (Gateways::default(), [("a", 3)]);
-        assert_eq!(run(&mut gateways, (0, 2_000), &[("a", 3), ("b", 4)]), Ok(7));
+        assert_eq!(run(&mut gateways, 0, 2_000, &[("a", 3), ("b", 4)]), Ok(7));
         let silent = Missing::Gateway(gateway("b").id);
-        assert_eq!(run(&mut gateways, (2_500, 4_000), &only_a), Err(silent));
+        assert_eq!(run(&mut gateways, 2_500, 4_000, &only_a), Err(silent));
         let mut gone = Gone::default();
         gone.declare(1, gateway("b"));
         gateways.lose(&Arc::new(gone));
-        assert_eq!(run(&mut gateways, (4_500, 61_500), &only_a), Ok(7));
-        assert_eq!(run(&mut gateways, (62_000, 62_000), &only_a), Ok(3));
+        assert_eq!(run(&mut gateways, 4_500, 61_500, &only_a), Ok(7));
+        assert_eq!(run(&mut gateways, 62_000, 62_000, &only_a), Ok(3));
     }
 }

@@ -223,7 +223,8 @@ fn drain(row: &Row, target: &mut Target, choice: &mut Candidates<'_>) {
 fn destination(
     cluster: &Cluster,
     choice: &Candidates<'_>,
-    (shard, row): (ShardId, &Row),
+    shard: ShardId,
+    row: &Row,
 ) -> Option<NodeRef> {
     let to = cluster.destinations().of(cluster, shard)?;
     (to != row.owner && choice.is_eligible(&to)).then_some(to)
@@ -237,7 +238,7 @@ fn move_to_destinations(cluster: &Cluster, choice: &Candidates<'_>, targets: &mu
         cluster.may_hold(&row.owner).then_some((shard, row))
     });
     let moving = rows.filter_map(|(shard, row)| {
-        let owner = destination(cluster, choice, (shard, row))?;
+        let owner = destination(cluster, choice, shard, row)?;
         let standby = standby_after_move(choice, row, &owner)?;
         let (owner, standby) = (Some(owner), Some(standby));
         Some((shard, Target { owner, standby }))
@@ -250,7 +251,7 @@ fn move_to_destinations(cluster: &Cluster, choice: &Candidates<'_>, targets: &mu
 fn spread_owners(cluster: &Cluster, choice: &mut Candidates<'_>, targets: &mut Targets) {
     let mut owns = choice.none();
     for (shard, row) in owned(cluster) {
-        let to = destination(cluster, choice, (shard, row));
+        let to = destination(cluster, choice, shard, row);
         if let Some(owns) = owns.get_mut(to.as_ref().unwrap_or(&row.owner)) {
             *owns += 1;
         }

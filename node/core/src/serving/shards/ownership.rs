@@ -192,7 +192,10 @@ impl Shards {
         self.stopped.insert(id, fence);
         report_stop(id, effects);
         self.end_log(id, fence, effects);
-        if let Some(handoff) = Handoff::stop(now, (id, fence), shard.stop(now), &self.namespaces) {
+        let (replication, unreplicated) = shard.stop(now);
+        if let Some(handoff) =
+            Handoff::stop(now, id, fence, replication, unreplicated, &self.namespaces)
+        {
             self.handoffs.insert(handoff);
         }
     }

@@ -40,7 +40,8 @@ impl History {
         &self,
         after: Offset,
         head: Offset,
-        (audience, format): (Audience, Format),
+        audience: Audience,
+        format: Format,
         branches: &[Position],
         bytes_max: usize,
     ) -> Past {

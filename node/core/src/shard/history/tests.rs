@@ -36,7 +36,8 @@ fn since(history: &History, after: u64, head: u64, audience: Audience) -> Option
     offsets(&history.since(
         Offset(after),
         Offset(head),
-        (audience, Format::Three),
+        audience,
+        Format::Three,
         &[],
         usize::MAX,
     ))
@@ -85,8 +86,14 @@ fn any_number_of_visits_leaves_the_messages_and_a_bounded_history() {
         history.release();
     }
     assert!(history.released_memory() < 3 * 1_024 * 1_024);
-    let audience = (Audience::Client, Format::Four);
-    let all = history.since(Offset(0), Offset(head), audience, &[], usize::MAX);
+    let all = history.since(
+        Offset(0),
+        Offset(head),
+        Audience::Client,
+        Format::Four,
+        &[],
+        usize::MAX,
+    );
     assert_eq!(offsets(&all), Some((1..=50).chain([head]).collect()));
 }
 
@@ -95,15 +102,17 @@ fn missed(
     history: &History,
     mut after: u64,
     head: u64,
-    by: (Audience, Format),
+    audience: Audience,
+    format: Format,
 ) -> Option<Vec<u64>> {
     let mut messages = Vec::new();
     while after < head {
-        let Past::Publications(all) = history.since(Offset(after), Offset(head), by, &[], 400)
+        let Past::Publications(all) =
+            history.since(Offset(after), Offset(head), audience, format, &[], 400)
         else {
             return None;
         };
-        let may_have_holes = by == (Audience::Client, Format::Four);
+        let may_have_holes = (audience, format) == (Audience::Client, Format::Four);
         let are_in_order = |one: &Arc<Publication>, next: &Arc<Publication>| match may_have_holes {
             true => one.offset < next.offset,
             false => one.offset.next() == next.offset,
@@ -146,10 +155,10 @@ proptest! {
             let wanted = Vec::from_iter(messages.iter().copied().filter(|offset| *offset > after));
             let expected = Some(wanted.clone()).filter(|it| it.len() <= publications as usize);
             for format in [Format::Three, Format::Four] {
-                prop_assert_eq!(&missed(history, after, head, (Audience::Client, format)), &expected);
+                prop_assert_eq!(&missed(history, after, head, Audience::Client, format), &expected);
             }
             // The repair log may reach further.
-            let of_gateway = missed(history, after, head, (Audience::Gateway, Format::Four));
+            let of_gateway = missed(history, after, head, Audience::Gateway, Format::Four);
             prop_assert!(of_gateway == expected || of_gateway == Some(wanted));
         }
     }
@@ -187,7 +196,8 @@ fn an_answer_ends_early_but_never_empty() {
         offsets(&history.since(
             Offset(0),
             Offset(3),
-            (Audience::Gateway, Format::Four),
+            Audience::Gateway,
+            Format::Four,
             &[],
             max,
         ))

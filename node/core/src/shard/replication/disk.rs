@@ -44,7 +44,7 @@ impl Disk {
     }
 
     /// Writes the new records.
-    pub(super) fn write(&mut self, (shard, fence): (ShardId, Fence), effects: &mut Vec<Effect>) {
+    pub(super) fn write(&mut self, shard: ShardId, fence: Fence, effects: &mut Vec<Effect>) {
         if self.unwritten.is_empty() && self.written >= self.requested {
             return;
         }

@@ -34,7 +34,8 @@ impl Replication {
     pub(in crate::shard) fn gate(
         &mut self,
         now: Timestamp,
-        (shard, fence): (ShardId, Fence),
+        shard: ShardId,
+        fence: Fence,
         leases: &Leases,
         decisions: &mut Vec<Decision>,
         effects: &mut Vec<Effect>,
@@ -51,7 +52,7 @@ impl Replication {
             }
         }
         if let Some(disk) = &mut self.disk {
-            disk.write((shard, fence), effects);
+            disk.write(shard, fence, effects);
         }
         let (changes, entries) = (self.required, self.disk.as_ref().map_or(0, Disk::required));
         match self.held.back() {
@@ -68,8 +69,9 @@ impl Replication {
                 entries,
                 decision,
             }));
-        self.replicate((shard, fence), effects);
-        // After a proposal, only the present fence can be claimed, so the log must have it.
+        self.replicate(shard, fence, effects);
+        // Once the cluster has agreed, a restarted node can claim the shard from its disk only under the
+        // present fence. So that fence must be synced first.
         if now < leases.node && self.synced() > 0 {
             let proposal = self.propose(now, shard, fence);
             effects.extend(

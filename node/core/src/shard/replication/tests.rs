@@ -120,8 +120,14 @@ fn what_waits_for_a_lease_does_not_age_while_it_does() {
         };
         let count = Decision::Count(Count::PublishRepeated);
         let (mut decisions, mut effects) = (vec![count; decided], Vec::new());
-        let place = (ShardId(0), Fence(1));
-        replication.gate(Timestamp(now), place, &leases, &mut decisions, &mut effects);
+        replication.gate(
+            Timestamp(now),
+            ShardId(0),
+            Fence(1),
+            &leases,
+            &mut decisions,
+            &mut effects,
+        );
         let leased = |effect: &&Effect| matches!(effect, Effect::Egress(ToEgress::Leased(_)));
         effects.iter().filter(leased).count()
     };

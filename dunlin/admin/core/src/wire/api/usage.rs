@@ -82,8 +82,10 @@ pub struct AppAccess {
 impl AppAccess {
     pub fn of(
         app: &App,
-        (all, namespace_rules): (&Apps, &NamespaceRules),
-        (port, tls): (u16, bool),
+        all: &Apps,
+        namespace_rules: &NamespaceRules,
+        port: u16,
+        tls: bool,
     ) -> Self {
         let centrifuge = app.centrifuge.as_ref();
         let protocols = ["pusher", "sse"].into_iter();

@@ -36,7 +36,7 @@ pub(super) fn settings(old: &mut Lookup, centrifuge: &mut Table) -> Table {
     add_limits(old, &mut config);
     add_paths(old, centrifuge);
     if add_api(old, centrifuge) && !old.is_on("http_api.external", "the server API is at listen") {
-        add_api_address(old, &mut config, (host, port));
+        add_api_address(old, &mut config, &host, port);
     }
     config
 }
@@ -126,12 +126,13 @@ fn add_api(old: &mut Lookup, centrifuge: &mut Table) -> bool {
     has_key
 }
 
-fn add_api_address(old: &mut Lookup, config: &mut Table, of_clients: (String, u64)) {
+fn add_api_address(old: &mut Lookup, config: &mut Table, client_host: &str, client_port: u64) {
     let own = (
-        host(old, "internal_address", "api_listen").unwrap_or(of_clients.0.clone()),
-        port(old, "internal_port", "api_listen").unwrap_or(of_clients.1),
+        host(old, "internal_address", "api_listen").unwrap_or(client_host.into()),
+        port(old, "internal_port", "api_listen").unwrap_or(client_port),
     );
-    let why = if own == of_clients {
+    let is_shared = (own.0.as_str(), own.1) == (client_host, client_port);
+    let why = if is_shared {
         (NotNeeded, "it is the address for clients")
     } else {
         put(
@@ -147,7 +148,7 @@ fn add_api_address(old: &mut Lookup, config: &mut Table, of_clients: (String, u6
     for key in ["http_server.internal_address", "http_server.internal_port"] {
         old.note(key, why.0, why.1);
     }
-    if own == of_clients {
+    if is_shared {
         return;
     }
     let has_tls = ["tls_cert", "acme"]

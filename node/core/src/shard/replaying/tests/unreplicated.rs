@@ -7,7 +7,8 @@ use super::*;
 fn publish_at(
     next: &mut Shard,
     two: &Two,
-    (sequence, channel): (u64, u8),
+    sequence: u64,
+    channel: u8,
     idempotency: Option<Idempotency>,
 ) -> (Reply, bool) {
     let place = two.place(9, sequence);
@@ -55,15 +56,15 @@ fn unreplicated_publications_wait_for_no_standby_and_are_lost_with_the_owner() {
     assert_eq!(next.describe(&key(ALONE)), None);
     // The lost publish is neither repeated under its sequence number nor reported as
     // present. A new request with the same key is allowed.
-    let (again, is_delivered) = publish_at(&mut next, &two, (1, ALONE), KEYED);
+    let (again, is_delivered) = publish_at(&mut next, &two, 1, ALONE, KEYED);
     assert_eq!(
         (refusals(vec![again]), is_delivered),
         (vec![Refusal::Forgotten], false)
     );
-    let (again, is_delivered) = publish_at(&mut next, &two, (3, ALONE), KEYED);
+    let (again, is_delivered) = publish_at(&mut next, &two, 3, ALONE, KEYED);
     assert_ne!(position(&again).epoch, position(&replies[0]).epoch);
     assert!(is_delivered);
-    let (repeated, is_delivered) = publish_at(&mut next, &two, (4, ALONE), KEYED);
+    let (repeated, is_delivered) = publish_at(&mut next, &two, 4, ALONE, KEYED);
     assert_eq!(
         (position(&repeated), is_delivered),
         (position(&again), false)
@@ -173,14 +174,14 @@ fn a_channel_gets_a_new_epoch_when_its_replication_setting_changes() {
         };
         next.succeed(tenure, Some(stays));
         for (sequence, channel, known) in [(3, 1, 0), (4, ALONE, 1)] {
-            publish_at(&mut next, &two, (sequence, channel), None);
+            publish_at(&mut next, &two, sequence, channel, None);
             let now = next.channels.get(&key(channel)).unwrap().position();
             assert_ne!(now.epoch, position(&before[known]).epoch);
             assert_eq!(now.offset, Offset(1));
         }
         // A remaining standby does not keep the old epochs either.
         let mut effects = Vec::new();
-        next.replication.replicate((SHARD, Fence(9)), &mut effects);
+        next.replication.replicate(SHARD, Fence(9), &mut effects);
         for effect in effects {
             if let Effect::Replicator(ToReplicator::Replicate { part, .. }) = effect {
                 for record in part.records {
