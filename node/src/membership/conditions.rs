@@ -7,7 +7,7 @@ use std::time::Duration;
 use proto::time::Timestamp;
 use runtime::conditions::{self, of_nodes};
 
-use super::Observation;
+use super::driver::Observation;
 use super::host::Host;
 use crate::core::cluster::Member;
 use crate::core::cluster::detection::stalls::StallCause;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use prometheus::{Histogram, HistogramOpts, IntCounterVec, IntGaugeVec, Opts, Registry};
+use prometheus::{Histogram, IntCounterVec, IntGaugeVec, Registry};
 use proto::id::AppId;
 use proto::time::Timestamp;
 use proto::webhook::EndpointInfo;

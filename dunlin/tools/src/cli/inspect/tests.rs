@@ -1,6 +1,6 @@
 use admin_core::wire::api::inspect::{
-    BusiestChannels, BusyChannel, BusyNode, ChannelState, Event, Follower, Gateway, Node,
-    StandbyDetails,
+    BusiestChannels, BusyChannel, BusyNode, Channel, ChannelState, Event, Events, Follower,
+    Gateway, Gateways, Node, Nodes, ProcessRef, Shard, ShardDetails, Shards, StandbyDetails,
 };
 
 use super::*;
