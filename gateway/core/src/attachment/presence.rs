@@ -199,6 +199,8 @@ impl Presence {
 
     /// Welcomes the entrants that wait for nothing more.
     pub(super) fn welcome(&mut self, stream: &Stream, steps: &mut Vec<Step>) {
+        // A welcome pairs the list with a position, and later joins and leaves continue from there.
+        // Without an attached stream, some of them could be missing.
         let position = stream.attached_position();
         let Some(position) = position.filter(|_| !self.entrants.is_empty()) else {
             return;
@@ -218,6 +220,8 @@ impl Presence {
             let missed = match &entrant.returning {
                 None => None,
                 Some(returning) => match returning.missed(stream.window(), position) {
+                    // A client must get what it has missed before the list, so it waits until that
+                    // is known.
                     None => return true,
                     missed => missed,
                 },
@@ -334,6 +338,8 @@ pub(super) fn apply(
         return publication;
     };
     let is_of_users = roster.is_some_and(|roster| roster.apply(epoch, publication.offset, change));
+    // The owner marks changes for its own roster. The view here can differ from that while a list
+    // is fetched, and clients must get the changes of the list that they were sent.
     if is_of_users == change.is_of_users() {
         return publication;
     }

@@ -50,10 +50,12 @@ impl Resumers {
     /// Answers the cursors that the window reaches, while the channel is attached. A cursor that
     /// is ahead waits: its client has received publications at another gateway.
     pub(super) fn answer_from_window(&mut self, stream: &Stream, steps: &mut Vec<Step>) {
+        // A detached channel may have advanced or lost its epoch, so its window could hide a gap.
         let Some(position) = stream.attached_position() else {
             return;
         };
         self.answer(Offset::ZERO, steps, |Resumer { worker, cursor }| {
+            // An unconfirmed worker has no position, from which live publications could continue.
             if !stream.followers.confirmed().contains(worker) {
                 return None;
             }

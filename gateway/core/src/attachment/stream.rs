@@ -133,6 +133,7 @@ impl Stream {
     /// Continues at the end of a gap. `kept`: the retained publication of the owner.
     pub(super) fn skip(&mut self, gap: Gap, kept: Option<Retained>, steps: &mut Vec<Step>) {
         self.position = Some(gap.latest);
+        // The window answers cursors with consecutive offsets, so it must not span a gap.
         self.window.clear();
         self.cache.set_at(gap.latest, kept);
         let workers = self.followers.confirmed();

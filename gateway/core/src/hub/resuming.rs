@@ -72,6 +72,7 @@ impl Hub {
         let cursors = able.map(|resuming| resuming.cursor);
         let lowest = cursors.min_by_key(order)?;
         let covers = |asked: Position| asked.epoch != lowest.epoch || asked.offset <= lowest.offset;
+        // The answer for a lower cursor has the publications for all higher ones.
         if channel.asked.is_some_and(covers) {
             return None;
         }
@@ -231,6 +232,8 @@ impl Hub {
                 }
                 (back, given(publications, end))
             }
+            // These end before the position of the channel. The connections go on waiting, because
+            // a live publication would overtake the rest.
             Resumption::Part(publications) => {
                 let offset = end(publications, cursor);
                 let back = self.with_publications(channel, cursor, offset);
@@ -240,6 +243,8 @@ impl Hub {
                 }
                 (back, given(publications, offset))
             }
+            // A cursor of the old epoch is valid only before the branch. One beyond it names a
+            // publication that was lost, and gets a gap from a later answer.
             Resumption::Branch {
                 publications,
                 branch,
@@ -320,6 +325,7 @@ impl Hub {
         let index = *self.indices.get(key)?;
         let channel = &mut self.channels[index.0 as usize];
         let position = channel.position?;
+        // A lower cursor may have been asked for since. Its answer will serve everybody.
         channel.asked.take_if(|asked| *asked == cursor)?;
         Some((index, position))
     }

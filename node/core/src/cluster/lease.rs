@@ -8,10 +8,21 @@
 //! [`DRIFT_PERCENT`]. The leader grants only after a quorum round that began after the
 //! renewal arrived, so a deposed leader grants nothing.
 //!
-//! A **pair lease** comes from a standby with each confirmation. Without it an owner serves
-//! nothing, so the standby can be promoted without asking the owner.
+//! A **pair lease** comes from a standby with each confirmation. Without it the owner does not
+//! serve the shards of that standby, so the standby can be promoted without asking the owner.
 //!
 //! The leader renews its own lease in the same way as other nodes.
+//!
+//! So two nodes never serve one shard:
+//!
+//! - The old owner checks both leases before a decision passes the gate
+//!   (`shard/replication/gate.rs`), and again before it is sent (`serving/outbound/late.rs`).
+//! - A promoted standby waits for the end of the pair lease, unless the owner has stopped and released
+//!   the shard to it, as in a planned move (`serving/replicas/takeover.rs`).
+//! - A shard without a standby gets another owner only after the node lease or the process of its
+//!   owner has ended (`cluster/placement.rs`).
+//! - What is still on its way carries the old fence, and gateways drop it once they know the new one
+//!   (`edge/links.rs` of the gateway).
 
 mod pair;
 mod table;
@@ -82,8 +93,13 @@ impl NodeLease {
         let Some(sent) = self.sent.get(&renewal) else {
             return;
         };
+        // Counted from the request, which was sent before the leader began to count. Time on the
+        // way then shortens this lease, and never extends it beyond the end that the leader
+        // assumes.
         let until = *sent + NODE_LEASE;
         let new = HeldLease { until, applied };
+        // A longer lease can need a log entry that this node has not applied yet. The shorter one
+        // bridges that time, so both are kept.
         if !self.held.iter().any(|held| held.covers(&new)) {
             self.held.retain(|held| !new.covers(held));
             self.held.push(new);
@@ -96,6 +112,8 @@ impl NodeLease {
     /// The end of the lease for a node that has applied this much. If it is in the past, or
     /// `None`, the node has no lease.
     pub fn until(&self, applied: u64) -> Option<Timestamp> {
+        // The leader may have given shards away in the entries up to that index. A node that has
+        // not applied them would still serve those shards.
         let usable = self.held.iter().filter(|held| held.applied <= applied);
         usable.map(|held| held.until).max()
     }

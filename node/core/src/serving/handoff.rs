@@ -142,6 +142,7 @@ impl Handoff {
             Input::Agreed(owner) if self.replication.counts(&owner) => {
                 self.become_stage(Stage::Handing(owner));
             }
+            // That node has no complete copy, so there is nothing to release to it.
             Input::Agreed(_) => self.become_stage(Stage::Done),
             Input::Refused(by) if self.replication.counts(&by) => {
                 self.become_stage(Stage::Handing(by));
@@ -155,6 +156,7 @@ impl Handoff {
                 self.replication.replicate(self.shard, self.fence, effects);
             }
         }
+        // The next owner has the same timeout, after which it begins without a release.
         if !self.is_done() && now.since(self.since) >= HANDOFF_TIMEOUT {
             self.become_stage(Stage::Done);
         }
@@ -171,6 +173,8 @@ impl Handoff {
                 .release_to(&to, self.shard, self.fence, &self.unreplicated)
         {
             effects.push(Effect::Worker(ToWorker::Released(self.shard)));
+            // Behind the deliveries of this owner, so that the next owner begins only after they
+            // have left.
             effects.push(Effect::Egress(ToEgress::Release { to, part }));
             self.become_stage(Stage::Done);
         } else if self.may_have_unreplicated {

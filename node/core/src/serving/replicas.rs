@@ -272,6 +272,7 @@ impl Replicas {
         for part in batch.parts {
             self.part(now, &batch.from, part, &mut ack);
         }
+        // This is the promise of the pair lease: a takeover waits from this time on.
         self.owners.entry(batch.from).or_default().acked = Some(now);
         effects.push(Effect::Ack(ack));
         for shard in coming {
@@ -392,6 +393,8 @@ impl Replicas {
         if known.as_ref().is_some_and(|known| known.fence > fence) {
             return;
         }
+        // The owner then goes on without this standby, instead of waiting for a sync that cannot
+        // come.
         if self.is_disk_full {
             ack.lost.push((shard, fence));
             return;
@@ -406,6 +409,8 @@ impl Replicas {
             .as_ref()
             .is_none_or(|known| (known.fence, known.fill) < (fence, fill));
         if is_new {
+            // A copy begins empty, or continues exactly what the new owner has. With anything else
+            // records would be missing, so the owner has to fill this standby again.
             let head = records.first().filter(|_| first == 1);
             match (head.map(|record| &**record), known) {
                 (Some(Record::Begin(_)), _) => {
@@ -439,6 +444,7 @@ impl Replicas {
         );
         let (mut durable, before) = (Vec::new(), replica.memory());
         for (number, record) in (first..=u64::MAX).zip(records) {
+            // After a broken stream, the owner repeats all that it has no confirmation for.
             if replica.received.checked_add(1) == Some(number) {
                 replica.received = number;
                 let Some(record) = replica.fragments.join(record) else {

@@ -78,6 +78,8 @@ impl Presence {
         gateways: &Gateways,
         rosters: &Rosters,
     ) -> Option<Count> {
+        // A roster from the previous owner can have members that left during the failover, and lack
+        // those that came. Only their gateways know.
         if self.has_converged || !gateways.have_all_stated(now) || !rosters.are_confirmed() {
             return None;
         }
@@ -113,6 +115,8 @@ impl Presence {
 
     /// A gateway that was silent has returned.
     pub(super) fn keep(&mut self, gateway: &GatewayRef) {
+        // A removal that waits because the incarnation has ended stays: those connections are
+        // closed.
         self.leaving
             .retain(|removal| removal.reason != Absence::Silent || removal.gateway != *gateway);
     }

@@ -185,6 +185,8 @@ impl Replication {
             peer.confirmed <= peer.sent,
             "a standby confirms only what it was sent"
         );
+        // The standby has the snapshot, so decisions wait for it from now on. Earlier decisions did not
+        // wait, so it is proposed only when it has also confirmed what was sent until now.
         if let Stage::Filling {
             whole: Some(whole), ..
         } = peer.stage
@@ -208,6 +210,8 @@ impl Replication {
     /// Continues without a standby.
     pub fn leave_out(&mut self, node: &NodeRef) {
         let version = self.row.version;
+        // A standby that is being filled cannot be promoted, so it can go at once. One that counts
+        // may be in the row, and decisions wait for it until the cluster has agreed that it is not.
         self.retain(|peer| peer.node != *node || peer.counts());
         for peer in &mut self.peers {
             let stays = matches!(peer.stage, Stage::Counting | Stage::Retiring { .. });
@@ -318,6 +322,8 @@ impl Replication {
         fence: Fence,
         unreplicated: &[Arc<Record>],
     ) -> Option<Changes> {
+        // The standby that stays continues with its own copy, which must equal that of the next
+        // owner.
         if self.lag() > 0 {
             return None;
         }
@@ -415,6 +421,8 @@ impl Replication {
 
     /// Whether this node may act as the owner now.
     pub fn acts(&self, now: Timestamp, leases: &Leases) -> bool {
+        // A node in the row can be promoted without this owner. Only the pair lease proves that
+        // the other node has not begun to serve.
         self.knows_all_in_sync() && leases.hold(now, self.counting())
     }
 

@@ -92,6 +92,8 @@ impl PairLease {
             self.lapsed = (self.lapsed + without)
                 .saturating_sub(made_up)
                 .min(LAPSED_MAX);
+            // It becomes slow at the maximum, and recovers only at zero. With one threshold, a
+            // standby at the limit would be dropped and filled again and again.
             self.is_slow = self.lapsed == LAPSED_MAX || self.is_slow && !self.lapsed.is_zero();
         }
         (self.acked, self.since) = (Some(sent_at), self.since.max(now));
@@ -111,6 +113,7 @@ impl PairLease {
 
     /// Until when this standby allows the owner to serve.
     pub fn until(&self) -> Option<Timestamp> {
+        // The standby counts from when it answered, which is later, and for slightly longer.
         self.acked.map(|acked| acked + PAIR_LEASE)
     }
 

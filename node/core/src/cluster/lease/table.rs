@@ -93,6 +93,8 @@ impl LeaseTable {
         if !may || self.round_began.is_some_and(soon) {
             return false;
         }
+        // Only renewals from before the round take part. The round proves that this node led when
+        // it began, and says nothing about a later moment.
         let (withheld, asking) = std::mem::take(&mut self.waiting)
             .into_iter()
             .partition(|(node, _)| self.withheld.contains(node));
@@ -112,6 +114,8 @@ impl LeaseTable {
     /// get leases.
     pub fn round_ended(&mut self, read_index: Option<u64>, cluster: &Cluster) -> Vec<Grant> {
         let asking = self.round.take().unwrap_or_default();
+        // Without a quorum there may be another leader, which waits only for the leases that were
+        // granted before its election.
         let Some(applied) = read_index else {
             return Vec::new();
         };
@@ -121,6 +125,7 @@ impl LeaseTable {
         );
         let mut grants = Vec::new();
         for (node, Renewal { renewal, received }) in asking {
+            // A process that was replaced must not serve beside its successor.
             if !cluster.is_current(&node) {
                 continue;
             }
@@ -158,6 +163,8 @@ impl LeaseTable {
         };
         let is_over = |lease: &GrantedLease| lease.until <= now || lease.applied >= told;
         let granted = self.granted.get(node);
+        // The grants of earlier leaders are unknown here, so any node may have got one at the
+        // election.
         elected + NODE_LEASE_AT_LEADER <= now && granted.is_none_or(|all| all.iter().all(is_over))
     }
 

@@ -33,6 +33,7 @@ impl Replicas {
             };
             if *owner != self.me {
                 self.coming.remove(&id);
+                // A copy that is recorded as in sync can be promoted at any time, so it must stay.
                 let stays = agreed.stands_by(id, &self.me);
                 // A copy from this node's own disk has no owner that could dismiss it.
                 let is_over = |replica: &Replica| {
@@ -55,6 +56,9 @@ impl Replicas {
                 };
                 let kept = self.replicas.get(&id);
                 let own = kept.and_then(|kept| Some((self.me.clone(), kept.waits_until?)));
+                // Not only the last owner can have a lease from this node: after two quick
+                // failovers, the one before may not know of either. The ends are fixed now, because
+                // the next ack tells each of them that the shard has a later owner.
                 let earlier = replicas.earlier.iter().filter_map(until);
                 let coming = PendingTakeover {
                     fence,
@@ -122,11 +126,14 @@ impl Replicas {
         let is_partial = replica.is_none_or(|replica| replica.is_partial);
         let is_released = released.is_some();
         let by = released.map(|(replica, _)| &replica.owner);
+        // An owner that has released the shard has stopped, so its lease does not matter. That of
+        // any other earlier owner still does.
         let mut others = coming.earlier.iter().filter(|(owner, _)| Some(owner) != by);
         if others.any(|(_, until)| now < *until) || self.awaits_handoff(now, id, coming) {
             return;
         }
         let held = released.into_iter().flat_map(|(_, held)| held);
+        // A standby that is not in the new row may have dropped its copy.
         let mut stay = held.filter(|held| coming.in_sync.contains(&held.node));
         let stays = stay.next().cloned();
         let tenure = Tenure {

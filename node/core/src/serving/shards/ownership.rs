@@ -38,6 +38,8 @@ impl Shards {
             self.use_disk(now, effects);
         }
         self.remove_dead_gateways(now, &before.gone, effects);
+        // Before anything starts: a shard that returns under a later fence must not keep its old
+        // state.
         for id in self.superseded() {
             self.stop(now, id, effects);
         }
@@ -69,6 +71,8 @@ impl Shards {
                 continue;
             };
             let awaits_state = self.agreed.replicas(id).is_some_and(|row| row.promoted);
+            // A refusal can stop a shard before the map says so. Starting it again under that fence
+            // would give it an empty state beside its next owner.
             let has_stopped = self.stopped.get(&id) >= Some(&fence);
             if !self.served.contains_key(&id) && !awaits_state && !has_stopped {
                 let tenure = Tenure {
@@ -106,6 +110,7 @@ impl Shards {
         let is_over = self.agreed.map.owner(id).is_some_and(|(owner, agreed)| {
             agreed > fence || (agreed == fence && *owner != self.me)
         });
+        // The replicator and this worker learn the map separately, so a succession can be outdated.
         if is_over || self.fence(id) >= Some(fence) {
             return;
         }

@@ -86,10 +86,14 @@ impl<'a> Members<'a> {
                     None,
                 ))
             }
+            // Gateways state all members again to each new owner. Publishing these as joins would
+            // make everybody seem to enter after a failover.
             admission @ (Admission::Present | Admission::Moved) => {
                 let connection = member.connection;
                 channels.rosters.confirm(&key, from, connection);
                 let channel = channels.get(&key).ok_or(Refusal::Overloaded)?;
+                // The standby must know the new incarnation, or it would remove the member with the
+                // old one.
                 if admission == Admission::Moved && !channel.is_unreplicated {
                     let gateway = from.clone();
                     replication.log(|| Record::Confirm {

@@ -54,6 +54,8 @@ impl Replication {
         if let Some(disk) = &mut self.disk {
             disk.write(shard, fence, effects);
         }
+        // Even a decision that changes nothing, such as the answer to a read, can show earlier
+        // changes. So each waits for all of them, except those of `mention`.
         let (changes, entries) = (self.required, self.disk.as_ref().map_or(0, Disk::required));
         match self.held.back() {
             None => self.moved_at = Some(now),
@@ -78,6 +80,8 @@ impl Replication {
                 proposal.map(|proposal| Effect::Replicator(ToReplicator::Propose(proposal))),
             );
         }
+        // Confirmations are not enough, because their sender may have become the owner since. It
+        // cannot have while the leases last.
         if self.acts(now, leases) {
             self.release(now, shard, fence, effects);
         }
@@ -109,6 +113,7 @@ impl Replication {
 
     /// Releases the decisions whose changes are confirmed.
     fn release(&mut self, now: Timestamp, shard: ShardId, fence: Fence, effects: &mut Vec<Effect>) {
+        // The slowest standby decides, because any of them may be promoted.
         let confirmed = self.changes - self.lag();
         let is_due =
             |held: &HeldDecision| held.changes <= confirmed && held.entries <= self.synced();
