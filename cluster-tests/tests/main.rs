@@ -87,6 +87,7 @@ mod observation {
     mod console_page;
     mod console_tools;
     mod dashboard_address;
+    mod debug_log;
     mod evidence;
     mod json_logs;
     mod memory_status;

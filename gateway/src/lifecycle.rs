@@ -13,6 +13,7 @@ use runtime::conditions::{self, of_gateways::WAITING_FOR_APPS};
 use runtime::outgoing::http::Client;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
+use tracing::Instrument;
 
 use crate::backends::Backends;
 use crate::core::admission::users::UserCounts;
@@ -303,7 +304,9 @@ async fn serve(
     let (stop_mesh, mesh_shutdown) = tokio::sync::oneshot::channel();
     // The node of a single server stops while its gateway drains, which is no outage.
     let mesh = mesh.serving(frontends).probing_until(shutdown.clone());
-    let mut mesh = tokio::spawn(mesh.run(mailboxes, async { mesh_shutdown.await.ok() }));
+    let span = tracing::debug_span!("mesh", gateway = %mesh.config().gateway.id);
+    let mesh = mesh.run(mailboxes, async { mesh_shutdown.await.ok() });
+    let mut mesh = tokio::spawn(mesh.instrument(span));
     if let Some(tls) = tls.clone() {
         let fresh = tls.keep_fresh(Arc::clone(&metrics), stopping.clone());
         tasks.spawn(async move {

@@ -43,6 +43,7 @@ use crate::worker::Mailbox;
 
 mod callers;
 mod handle;
+mod logging;
 mod output;
 mod rebalancing;
 mod revocations;
@@ -203,6 +204,7 @@ impl Mesh {
             }
             self.perform(&mut effects, &workers).await?;
             if std::mem::replace(&mut map_version, self.edge.map_version()) != map_version {
+                tracing::debug!(version = map_version, "follows another shard map");
                 ticks::mark_trouble();
                 self.suspect_loss();
             }
@@ -351,6 +353,7 @@ impl Mesh {
                     if matches!(request, Request::RestateEnd(_)) {
                         self.output.metrics.mesh.interest_restated.inc();
                     }
+                    logging::request(&node, &request);
                     self.requests.entry(node).or_default().push(request);
                 }
                 Effect::PublishReply((ticket, result)) => {
@@ -375,6 +378,11 @@ impl Mesh {
                     tracing::debug!(%node, link = link.as_str(), missed, "the link has lost entries; requesting them again");
                 }
                 Effect::LinkRepaired { link, entries } => {
+                    tracing::debug!(
+                        link = link.as_str(),
+                        entries,
+                        "the link has repaired entries"
+                    );
                     self.output
                         .metrics
                         .mesh
@@ -437,6 +445,7 @@ impl Mesh {
     /// Waits while the mailbox of a worker is full. The queue of the bus then fills and
     /// drops messages, which the link notices and repairs.
     async fn send_to_workers(&mut self, key: ChannelKey, step: Step, workers: &[Mailbox]) {
+        logging::step(&key, &step);
         let metrics = &self.output.metrics;
         match &step {
             Step::Gap { gap, .. } => metrics.subscriptions.count_live_gap(&key, gap.reason),

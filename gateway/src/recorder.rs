@@ -2,7 +2,7 @@
 //! connections of its workers. The record is locked once for a refusal or a close, and never for a
 //! delivery.
 
-mod logging;
+pub(crate) mod logging;
 
 use std::cmp::Reverse;
 use std::sync::atomic::Ordering;
@@ -137,6 +137,7 @@ impl Recorder {
         let now = Timestamp::now();
         event.date(now, UnixTime::now());
         self.log.offer(&event, now);
+        logging::client_event(&event);
         self.traces.offer(&mut event);
         if Record::keeps(event.kind) {
             self.record().insert(event);

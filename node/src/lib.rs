@@ -104,6 +104,7 @@ pub use runtime::outgoing::http::Proxies;
 pub use saved::SavedShards;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
+use tracing::Instrument;
 pub use view::View;
 
 use crate::beats::{Beats, Progress};
@@ -326,7 +327,10 @@ async fn start_tasks(
             memory.reporter(),
         );
         let (to_standbys, mail) = mpsc::channel(replicator::MAILBOX);
-        tasks.spawn(without_failure(replicator.run(mail, shutdown.clone())));
+        let span = tracing::debug_span!("replicator", node = %config.node.id);
+        tasks.spawn(without_failure(
+            replicator.run(mail, shutdown.clone()).instrument(span),
+        ));
         let beats = Beats {
             me: config.node.clone(),
             agreement: agreement.clone(),
@@ -408,7 +412,8 @@ async fn start_tasks(
             replicator: to_standbys.clone(),
         };
         let running = worker.run(ears, mouths, shutdown.clone());
-        tasks.spawn(without_failure(running));
+        let span = tracing::debug_span!("worker", node = %config.node.id);
+        tasks.spawn(without_failure(running.instrument(span)));
     }
     if let Some(agreement) = &view.agreement {
         let (me, agreement) = (config.node.clone(), agreement.clone());

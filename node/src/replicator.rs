@@ -7,6 +7,7 @@
 
 mod assignment;
 mod conditions;
+mod logging;
 mod memory;
 mod streams;
 mod takeovers;
@@ -116,6 +117,7 @@ pub(crate) struct Replicator {
     inbox: mpsc::Receiver<Event>,
     welcomes: mpsc::Receiver<(NodeId, Stream)>,
     metrics: Arc<Metrics>,
+    lease_log: logging::LeaseLog,
 }
 
 impl Replicator {
@@ -162,6 +164,7 @@ impl Replicator {
             inbox,
             welcomes,
             metrics,
+            lease_log: logging::LeaseLog::default(),
             me,
             agreement,
         };
@@ -264,6 +267,7 @@ impl Replicator {
         });
         self.handle(now, Input::Tick { is_quiet, disk });
         self.open_streams();
+        self.lease_log.observe(now, &self.core);
     }
 
     fn renew(&mut self, now: Timestamp) {
@@ -382,6 +386,7 @@ impl Replicator {
         let (mut effects, mut takeovers) =
             (std::mem::take(&mut self.effects), Takeovers::default());
         for effect in effects.drain(..) {
+            logging::effect(&effect);
             match effect {
                 Effect::Send(batch) => {
                     let way = self.outgoing.get_mut(&batch.to);

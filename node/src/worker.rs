@@ -1,5 +1,6 @@
 //! Shell: a task that owns some of the node's shards and drives them.
 
+mod logging;
 mod memory;
 mod reporting;
 
@@ -427,6 +428,7 @@ impl Worker {
         }
         let extended = self.known.extend(&self.assignments).map(Input::Leases);
         for input in extended.into_iter().chain(inputs) {
+            logging::input(&input);
             if let Input::Request {
                 request: Request::Revocations(_),
                 ..
@@ -462,6 +464,7 @@ impl Worker {
         let is_for_egress = |effect: &&Effect| matches!(effect, Effect::Egress(_));
         let mut for_egress = Vec::with_capacity(effects.iter().filter(is_for_egress).count());
         for effect in effects.drain(..) {
+            logging::effect(&effect, &self.shards);
             match effect {
                 Effect::Egress(effect) => {
                     self.count_messages(&effect);

@@ -27,6 +27,7 @@ use runtime::lag::Probe;
 use runtime::{BusHandle, Stats};
 use tokio::sync::Semaphore;
 use tracing::field::Field;
+use tracing::level_filters::LevelFilter;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::field::MakeExt;
 use tracing_subscriber::fmt::format::{Writer, debug_fn};
@@ -35,6 +36,26 @@ use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 /// The log filter without `RUST_LOG`. Dunlin logs the problems of these libraries
 /// itself.
 const DEFAULT_FILTER: &str = "async_nats=off,openraft=off,quinn=error,quinn_proto=error,sqlx=error";
+
+/// The crates of Dunlin, whose levels `debug` and `trace` have no secrets and no contents. A target also
+/// stands for the longer names that begin with it.
+const OWN_TARGETS: [&str; 4] = ["dunlin", "gateway", "node", "runtime"];
+
+/// The filter of `RUST_LOG`. A level alone, from `info` on, applies only to Dunlin: libraries would log
+/// each message on the bus and each entry of Raft, with contents and the secrets of apps.
+fn filter_of(variable: &str) -> String {
+    let directive = |text: &str| match text.parse::<LevelFilter>() {
+        Ok(level) if level >= LevelFilter::INFO => {
+            let own = OWN_TARGETS.map(|target| format!("{target}={level}"));
+            format!("info,{DEFAULT_FILTER},{}", own.join(","))
+        }
+        _ => text.to_owned(),
+    };
+    // Of two directives for one target the later one counts, so those that name a target go last.
+    let mut directives = Vec::from_iter(variable.split(','));
+    directives.sort_by_key(|text| text.parse::<LevelFilter>().is_err());
+    Vec::from_iter(directives.into_iter().map(directive)).join(",")
+}
 
 /// Starts logging to stderr; stdout is for output. `RUST_LOG` sets the filter.
 ///
@@ -50,11 +71,12 @@ pub fn init(format: LogFormat, level: &str) -> io::Result<()> {
         LogFormat::Json => |message| json_line(tracing::Level::WARN, message),
     })?;
     let default = || EnvFilter::new(format!("{level},{DEFAULT_FILTER}"));
-    let (filter, problem) = match environment::log_filter().map(EnvFilter::try_new) {
-        Some(Ok(filter)) => (filter, None),
-        Some(Err(problem)) => (default(), Some(problem)),
-        None => (default(), None),
-    };
+    let (filter, problem) =
+        match environment::log_filter().map(|text| EnvFilter::try_new(filter_of(&text))) {
+            Some(Ok(filter)) => (filter, None),
+            Some(Err(problem)) => (default(), Some(problem)),
+            None => (default(), None),
+        };
     // This library would log the frames of clients, with their tokens.
     let filter = "tungstenite=off"
         .parse()
@@ -400,6 +422,22 @@ mod tests {
         fn make_writer(&'a self) -> Self {
             self.clone()
         }
+    }
+
+    #[test]
+    fn a_library_logs_its_details_only_if_it_is_named() {
+        let filter = |text| EnvFilter::new(filter_of(text)).to_string();
+        let directives = filter("openraft=debug,trace");
+        for directive in ["openraft=debug", "async_nats=off", "node=trace", "info"] {
+            assert!(
+                directives.split(',').any(|it| it == directive),
+                "{directives}"
+            );
+        }
+        assert!(!directives.contains("openraft=off"), "{directives}");
+        assert!(!filter("async_nats,debug").contains("async_nats=off"));
+        assert!(filter("info").contains("async_nats=off"));
+        assert_eq!(filter("warn"), "warn");
     }
 
     #[test]

@@ -150,6 +150,13 @@ impl<S: io::Write> Worker<S> {
         self
     }
 
+    /// Sets whether each connection and subscription is [reported](Effect::Observed), for the log.
+    #[must_use]
+    pub fn logged(mut self, is_logged: bool) -> Self {
+        self.clients.observer.is_logged = is_logged;
+        self
+    }
+
     /// Sets the [places](Input::places) of the publications that may wait for their delivery.
     #[must_use]
     pub fn with_places(mut self, places: usize) -> Self {

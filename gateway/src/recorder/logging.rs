@@ -5,13 +5,59 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use proto::console::{Event, Kind, NO_EFFECT};
+use proto::channel::{Alphabet, ChannelName};
+use proto::console::{Event, Kind, NO_EFFECT, Operation};
 use proto::time::Timestamp;
+use tracing::Level;
 
 /// The time in which a message is not repeated. Libraries try again in a loop.
 const PAUSE: Duration = Duration::from_secs(10);
 /// Most different messages in that time.
 const MESSAGES_MAX: usize = 32;
+
+/// Whether [`client_event`] logs anything.
+pub(crate) fn shows_clients() -> bool {
+    tracing::enabled!(Level::DEBUG)
+}
+
+/// Logs what happens to a connection. Its data and its message can have contents, and are left out.
+pub(super) fn client_event(event: &Event) {
+    let what = match event.kind {
+        Kind::Publication | Kind::Delivery | Kind::Webhook => return,
+        // A client over its rate would fill the log. `RefusalLog` shows these without repeating them.
+        Kind::Refusal if event.operation == Some(Operation::Publish) => return,
+        Kind::Connect => "a client has connected",
+        Kind::Identify => "a client has proved to be a user",
+        Kind::Subscribe => "a subscription has begun",
+        Kind::Unsubscribe => "a subscription has ended",
+        Kind::Refusal => "a request has got an error",
+        Kind::Gap => "subscribers have got a gap",
+        Kind::Close => "a connection has ended",
+    };
+    let _span = tracing::debug_span!(
+        "client",
+        app = event.app.as_ref().map(display),
+        connection = event.connection.map(display),
+    )
+    .entered();
+    for subscription in &event.channels {
+        tracing::debug!(channel = &*subscription.name, "a subscription has ended");
+    }
+    // What is not the name of a channel can be anything, also a token in the wrong place.
+    let is_name = |text: &&str| {
+        ChannelName::new(text, Alphabet::Wide).is_ok()
+            && event.reason.as_deref() != Some("invalid_channel")
+    };
+    tracing::debug!(
+        user = event.users.last().map(display),
+        address = event.address.map(display),
+        channel = event.channel.as_deref().filter(is_name),
+        position = event.position.map(display),
+        operation = event.operation.map(debug),
+        reason = event.reason.as_deref(),
+        "{what}"
+    );
+}
 
 #[derive(Debug, Default)]
 pub(super) struct RefusalLog {

@@ -108,6 +108,7 @@ impl Worker {
             state: Mutex::new(State {
                 core: worker::Worker::new(id, of_core, Timestamp::now())
                     .among(workers)
+                    .logged(crate::recorder::logging::shows_clients())
                     .with_places(config.limits.shares.places_of_worker(workers))
                     .with_user_counts(users),
                 effects: Vec::new(),

@@ -53,6 +53,7 @@ pub mod outgoing;
 pub mod pem;
 pub mod permissions;
 mod queue;
+pub mod spans;
 mod switching;
 #[expect(clippy::disallowed_methods, reason = "shell: names private files")]
 pub mod system;

@@ -181,7 +181,7 @@ impl Channels {
                 withholds,
             },
         );
-        if position.is_some() && clients.observer.is_tracing() {
+        if position.is_some() && clients.observer.reports_beginnings() {
             clients.observe(
                 index,
                 Event {

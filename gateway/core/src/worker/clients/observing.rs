@@ -1,7 +1,7 @@
 //! Who each client is, and the events about it that operators read.
 //!
 //! Identities are in a table of their own, which a delivery without a trace never reads. An event is
-//! made only if the record keeps its kind, or while something is traced.
+//! made only if the record keeps its kind, or while something is traced or logged.
 
 use core::net::IpAddr;
 use proto::outcome::{CallerId, Outcome, Refused, Verdict};
@@ -80,6 +80,8 @@ pub(in crate::worker) struct Observer {
     /// What was said about requests without an effect. Each page of an app would repeat it.
     noted: BTreeSet<(AppId, &'static str)>,
     pub(in crate::worker) subjects: Vec<Subject>,
+    /// Whether the log shows connections and subscriptions. Unlike a trace, that concerns no delivery.
+    pub(in crate::worker) is_logged: bool,
     /// Traced deliveries since the last flush, which decides whether they are written.
     pub(in crate::worker) deliveries: Vec<(ConnectionIndex, Event)>,
     /// While input of a client is handled: the frames that had waited before. The answer to a close
@@ -104,6 +106,11 @@ pub(in crate::worker) struct Ending {
 impl Observer {
     pub(in crate::worker) fn is_tracing(&self) -> bool {
         !self.subjects.is_empty()
+    }
+
+    /// Whether the beginnings of connections and subscriptions are reported, as their ends always are.
+    pub(in crate::worker) fn reports_beginnings(&self) -> bool {
+        self.is_logged || self.is_tracing()
     }
 
     pub(in crate::worker) fn identity(&self, index: ConnectionIndex) -> &Identity {
@@ -414,7 +421,7 @@ impl<S: io::Write> Clients<S> {
     }
 
     fn introduce(&mut self, index: ConnectionIndex, kind: Kind) {
-        if self.observer.is_tracing() {
+        if self.observer.reports_beginnings() {
             self.check_traced(index);
             let message = self.observer.identity(index).library.clone();
             self.observe(
