@@ -92,7 +92,9 @@ impl Service {
         it.url = format!("mysql://root@127.0.0.1:{}", it.port);
         it.server = vec![program.display().to_string()];
         it.server.extend(words(&format!(
-            "--no-defaults --user=root --datadir={} --socket={} --bind-address=127.0.0.1 --port={} --auto-generate-certs=OFF --performance-schema=OFF --innodb-redo-log-capacity=32M --innodb-flush-method=nosync --skip-innodb-doublewrite",
+            "--no-defaults --user=root --datadir={} --socket={} --bind-address=127.0.0.1 \
+             --port={} --auto-generate-certs=OFF --performance-schema=OFF \
+             --innodb-redo-log-capacity=32M --innodb-flush-method=nosync --skip-innodb-doublewrite",
             it.path("data").display(),
             it.path("socket").display(),
             it.port

@@ -163,7 +163,10 @@ impl<C: AppsConfig> CombinedServer<'_, C> {
             hurry.notify_one();
             let _ = tokio::time::timeout(LAST_CLIENTS, gateway).await;
             return saved.map_err(|why| {
-                Exit::Io.because(format!("channels that are not durable were not saved, so their clients will receive a gap: {why}"))
+                Exit::Io.because(format!(
+                    "channels that are not durable were not saved, so their clients will receive \
+                     a gap: {why}"
+                ))
             });
         }
         hurry.notify_one();

@@ -65,7 +65,8 @@ fn greet(mut clients: SocketAddr, admin: SocketAddr, config: &Dev) {
     if !clients.ip().is_loopback() {
         tracing::warn!(
             address = %clients,
-            "other machines can reach this address, and everyone who opens the page of `dunlin dev` can publish and read private channels"
+            "other machines can reach this address, and everyone who opens the page of `dunlin \
+             dev` can publish and read private channels"
         );
     } else if dunlin_tools::signals::is_first_process() {
         tracing::warn!(

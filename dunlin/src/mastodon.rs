@@ -15,7 +15,8 @@ pub(crate) fn run(flags: &Flags<Dev>, variables: &Variables) -> Result<(), Failu
     let (config, source) = Source::open(flags)?;
     if config.server.instance.is_none() {
         return Err(Exit::Usage.because(
-            "`dunlin mastodon` always serves Mastodon, but --mastodon or DUNLIN_MASTODON is false; remove it, or serve apps with `dunlin server`",
+            "`dunlin mastodon` always serves Mastodon, but --mastodon or DUNLIN_MASTODON is \
+             false; remove it, or serve apps with `dunlin server`",
         ));
     }
     serve("mastodon", &config, source, variables)
@@ -44,7 +45,8 @@ pub(crate) fn serve(
         };
         combined.serve(|clients, admin| {
             crate::output::greet(&format!(
-                "Dunlin {} serves Mastodon's streaming API.\n\n  clients   {}\n  admin     http://{admin}   dashboard\n",
+                "Dunlin {} serves Mastodon's streaming API.\n\n  clients   {}\n  admin     \
+                 http://{admin}   dashboard\n",
                 env!("CARGO_PKG_VERSION"),
                 place(&config.server, &config.clients, clients)
             ));

@@ -157,7 +157,8 @@ async fn serve(
                         tokio::select! {
                             () = async { member.save_shards(workers.rest().await).await } => {}
                             _ = signals.next() => tracing::error!(
-                                "second signal: ending without saving the shards that no other node has"
+                                "second signal: ending without saving the shards that no other \
+                                 node has"
                             ),
                         }
                     }
@@ -276,7 +277,8 @@ impl Member {
                     (Ok(()), _) => {}
                     (Err(_), Some(Stage::VoteNeeded)) => tracing::warn!(
                         seconds,
-                        "stopping at the drain limit although the vote of this node is needed; nothing is served until a majority of the voters runs again"
+                        "stopping at the drain limit although the vote of this node is needed; \
+                         nothing is served until a majority of the voters runs again"
                     ),
                     (Err(_), _) => tracing::warn!(
                         seconds,

@@ -238,7 +238,8 @@ impl Signals {
             _ = self.next() => Ok(()),
             () = tokio::time::sleep(time_limit) => {
                 tracing::warn!("some components did not stop in time; ending the process");
-                if by_signal { Ok(()) } else { Err(Exit::Software.because("a component of the server failed")) }
+                if by_signal { Ok(()) } else { Err(Exit::Software.because("a component of the \
+                    server failed")) }
             }
         }
     }

@@ -121,17 +121,20 @@ fn metrics() -> Result<String, prometheus::Error> {
     let mut later = exporter.families();
     later.retain(|family| fresh.iter().all(|known| known.name() != family.name()));
     page.push_str(
-        "\n## Metrics that appear later\n\nA new process does not expose these metrics. They appear with the first value for an `app` or an `endpoint`, or with the first certificate.\n\n\
-         | name | type | labels | meaning |\n|---|---|---|---|\n",
+        "\n## Metrics that appear later\n\nA new process does not expose these metrics. They \
+         appear with the first value for an `app` or an `endpoint`, or with the first \
+         certificate.\n\n| name | type | labels | meaning |\n|---|---|---|---|\n",
     );
     rows(&mut page, &later);
     let mastodon = Registry::new();
     gateway::protocol::mastodon::Metrics::register(&mastodon)?;
     node::feed::Metrics::register(&mastodon)?;
     page.push_str(
-        "\n## Mastodon\n\nWith `--mastodon`, nodes expose the metrics about Redis, and gateways the others. Gateways also expose the lag of their workers as `nodejs_eventloop_lag_seconds`, with p50, p90 and p99.\n\n\
-         | name | type | labels | meaning |\n|---|---|---|---|\n",
-);
+        "\n## Mastodon\n\nWith `--mastodon`, nodes expose the metrics about Redis, and gateways \
+         the others. Gateways also expose the lag of their workers as \
+         `nodejs_eventloop_lag_seconds`, with p50, p90 and p99.\n\n| name | type | labels | \
+         meaning |\n|---|---|---|---|\n",
+    );
     rows(&mut page, &mastodon.gather());
     Ok(page)
 }
@@ -214,13 +217,15 @@ fn errors() -> String {
         );
     }
     page.push_str(
-        "\n## WebSocket\n\nBefore the server closes a connection, it sends a `pusher:error` event with the code, then a close frame with the same \
-         code. These `pusher:error` events do not close the connection:\n\n\
-         - code `null` or 4301: a message was refused, such as a client event, or a message over the rate limit;\n\
-         - code 4009 with the message that signing in was refused;\n\
-         - code 4302: the watchlist is too long.\n\n\
-         A refused subscription gets a `pusher:subscription_error` event with `type`, `error` and `status`: `AuthError` has status 401, or 403 if a token or a namespace does not allow it; `InvalidChannel`, `InvalidRewind`, \
-         `InvalidUser` and `LimitReached` have 400, or 429 if the client subscribes too fast, or 403 if the channel is full.\n\n| code | meaning |\n|---|---|\n",
+        "\n## WebSocket\n\nBefore the server closes a connection, it sends a `pusher:error` event \
+         with the code, then a close frame with the same code. These `pusher:error` events do not \
+         close the connection:\n\n- code `null` or 4301: a message was refused, such as a client \
+         event, or a message over the rate limit;\n- code 4009 with the message that signing in \
+         was refused;\n- code 4302: the watchlist is too long.\n\nA refused subscription gets a \
+         `pusher:subscription_error` event with `type`, `error` and `status`: `AuthError` has \
+         status 401, or 403 if a token or a namespace does not allow it; `InvalidChannel`, \
+         `InvalidRewind`, `InvalidUser` and `LimitReached` have 400, or 429 if the client \
+         subscribes too fast, or 403 if the channel is full.\n\n| code | meaning |\n|---|---|\n",
     );
     for reason in CloseReason::ALL {
         if let Some(meaning) = close::meaning(reason) {
@@ -228,9 +233,10 @@ fn errors() -> String {
         }
     }
     page.push_str(
-        "\n## Centrifuge\n\nCodes below 2000 are errors in the reply to a command or a method of the server API. Those below 3000 end a subscription, and the others \
-         the connection. SDKs subscribe again from 2500 on, and connect again below 3500. Proxies and the server API can choose further codes.\n\n\
-         | code | words | meaning |\n|---|---|---|\n",
+        "\n## Centrifuge\n\nCodes below 2000 are errors in the reply to a command or a method of \
+         the server API. Those below 3000 end a subscription, and the others the connection. SDKs \
+         subscribe again from 2500 on, and connect again below 3500. Proxies and the server API \
+         can choose further codes.\n\n| code | words | meaning |\n|---|---|---|\n",
     );
     for (Code(code, words), meaning) in MEANINGS {
         let _ = writeln!(page, "| {code} | {words} | {meaning} |");

@@ -231,9 +231,14 @@ impl Connector {
             return explain(error);
         }
         match timeout(DIAGNOSIS, self.server.route.open()).await {
-            Ok(Ok(_)) => "no connection was ready in time: the server is slow, is starting or has too many clients, or all connections are busy".into(),
+            Ok(Ok(_)) => "no connection was ready in time: the server is slow, is starting or has \
+                          too many clients, or all connections are busy"
+                .into(),
             Ok(Err(error)) => error.to_string(),
-            Err(_) => format!("{} does not answer; check the address and the firewall", self.server),
+            Err(_) => format!(
+                "{} does not answer; check the address and the firewall",
+                self.server
+            ),
         }
     }
 }

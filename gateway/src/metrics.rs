@@ -14,10 +14,7 @@ mod subscriptions;
 mod tallies;
 mod tracer;
 
-use prometheus::core::Collector;
-use prometheus::{
-    Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry,
-};
+use prometheus::{IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Registry};
 use proto::app::Apps;
 use proto::error::ErrorCode;
 use proto::id::AppId;
@@ -112,18 +109,66 @@ impl Metrics {
             requests: RequestMetrics::register(registrar)?,
             mesh: MeshMetrics::register(registrar, bus)?,
             probes: ProbeMetrics::register(registrar)?,
-            key_set_age: registrar.gauges("dunlin_jwks_age_seconds", "Time since the keys of an issuer were last fetched, or since the first attempt, by app and issuer.", &["app", "issuer"])?,
-            token_checks: registrar.counter("dunlin_token_checks_total", "Verifications of tokens. A Pusher connection needs one for all subscriptions with the same token.")?,
-            history_reads: registrar.counter("dunlin_history_reads_total", "Pages of histories that the gateway has requested from owners. Equal reads and rewinds share one.")?,
-            auth_failures: registrar.counters("dunlin_auth_failures_total", "Signatures and tokens that were refused, by reason.", &["reason"])?,
-            limited: registrar.counters("dunlin_rate_limit_triggered_total", "Operations of clients and backends that exceeded a limit, by limiter.", &["limiter"])?,
-            certificates: registrar.counters("dunlin_certificate_reloads_total", "Reloads of the certificate after its files had changed, by result.", &["result"])?,
+            key_set_age: registrar.gauges(
+                "dunlin_jwks_age_seconds",
+                "Time since the keys of an issuer were last fetched, or since the first attempt, \
+                 by app and issuer.",
+                &["app", "issuer"],
+            )?,
+            token_checks: registrar.counter(
+                "dunlin_token_checks_total",
+                "Verifications of tokens. A Pusher connection needs one for all subscriptions \
+                 with the same token.",
+            )?,
+            history_reads: registrar.counter(
+                "dunlin_history_reads_total",
+                "Pages of histories that the gateway has requested from owners. Equal reads and \
+                 rewinds share one.",
+            )?,
+            auth_failures: registrar.counters(
+                "dunlin_auth_failures_total",
+                "Signatures and tokens that were refused, by reason.",
+                &["reason"],
+            )?,
+            limited: registrar.counters(
+                "dunlin_rate_limit_triggered_total",
+                "Operations of clients and backends that exceeded a limit, by limiter.",
+                &["limiter"],
+            )?,
+            certificates: registrar.counters(
+                "dunlin_certificate_reloads_total",
+                "Reloads of the certificate after its files had changed, by result.",
+                &["result"],
+            )?,
             certificate_expiry: registrar.gauges(EXPIRY_METRIC.0, EXPIRY_METRIC.1, &["use"])?,
-            certificate_lifetime: registrar.gauges(LIFETIME_METRIC.0, LIFETIME_METRIC.1, &["use"])?,
-            config_reloads: registrar.counters("dunlin_config_reloads_total", "Times that the gateway has read its configuration file again after a change, by result. After `failed`, the apps stay as they were.", &["result"])?,
-            clients: registrar.gauges("dunlin_connected_clients", "Current client connections, by type and app.", &["type", "app"])?,
-            sent: registrar.counters("dunlin_messages_sent_total", "Messages sent to clients, live or when they resume, by type and app. A message counts when it is written or queued. Joins, leaves, counts and gaps are not included.", &["type", "app"])?,
-            sent_bytes: registrar.counters("dunlin_messages_sent_bytes_total", "Bytes of the messages sent to clients, by type and app.", &["type", "app"])?,
+            certificate_lifetime: registrar.gauges(
+                LIFETIME_METRIC.0,
+                LIFETIME_METRIC.1,
+                &["use"],
+            )?,
+            config_reloads: registrar.counters(
+                "dunlin_config_reloads_total",
+                "Times that the gateway has read its configuration file again after a change, by \
+                 result. After `failed`, the apps stay as they were.",
+                &["result"],
+            )?,
+            clients: registrar.gauges(
+                "dunlin_connected_clients",
+                "Current client connections, by type and app.",
+                &["type", "app"],
+            )?,
+            sent: registrar.counters(
+                "dunlin_messages_sent_total",
+                "Messages sent to clients, live or when they resume, by type and app. A message \
+                 counts when it is written or queued. Joins, leaves, counts and gaps are not \
+                 included.",
+                &["type", "app"],
+            )?,
+            sent_bytes: registrar.counters(
+                "dunlin_messages_sent_bytes_total",
+                "Bytes of the messages sent to clients, by type and app.",
+                &["type", "app"],
+            )?,
         };
         metrics.add_apps(apps);
         metrics.prime();

@@ -150,7 +150,8 @@ pub enum Error {
     },
     /// A later incarnation of this node exists and serves its shards.
     #[error(
-        "another process has started as node {node}, so this one has been replaced (its incarnation is {})",
+        "another process has started as node {node}, so this one has been replaced (its \
+         incarnation is {})",
         newer.0
     )]
     Superseded {

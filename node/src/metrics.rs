@@ -204,22 +204,26 @@ impl Metrics {
         )?;
         let shared_repairs = registrar.counters(
             "dunlin_shared_repairs_total",
-            "Batches of the shared link that this node has sent again: for one gateway that had missed them (`one`), or once for all (`all`).",
+            "Batches of the shared link that this node has sent again: for one gateway that had \
+             missed them (`one`), or once for all (`all`).",
             &["to"],
         )?;
         let strangers = registrar.counters(
             "dunlin_strangers_total",
-            "Beats from processes of another cluster that uses this cluster's name on the bus, by kind of process.",
+            "Beats from processes of another cluster that uses this cluster's name on the bus, by \
+             kind of process.",
             &["kind"],
         )?;
         let keys_refused = registrar.counters(
             "dunlin_idempotency_refusals_total",
-            "Publishes refused because of their idempotency key: it was used for another request (mismatch), or the shard cannot remember more keys (full).",
+            "Publishes refused because of their idempotency key: it was used for another request \
+             (mismatch), or the shard cannot remember more keys (full).",
             &["reason"],
         )?;
         let acks = registrar.counters(
             "dunlin_acks_total",
-            "Publishes that this node has acknowledged, by the number of processes that had the publication. 1 means that it would have been lost with this node.",
+            "Publishes that this node has acknowledged, by the number of processes that had the \
+             publication. 1 means that it would have been lost with this node.",
             &["copies"],
         )?;
         let paused = Opts::new(
@@ -229,13 +233,16 @@ impl Metrics {
         let paused = registrar.add(CounterVec::new(paused, &["lease"])?)?;
         let moves = registrar.counters(
             "dunlin_shard_moves_total",
-            "Planned shard moves to this node, by the previous owner's reason: `drain` (it is leaving, stalled or off the bus) or `balance` (it had more than its share).",
+            "Planned shard moves to this node, by the previous owner's reason: `drain` (it is \
+             leaving, stalled or off the bus) or `balance` (it had more than its share).",
             &["reason"],
         )?;
         let handoffs = HistogramVec::new(
             HistogramOpts::new(
                 "dunlin_shard_handoff_duration_seconds",
-                "Time until this node serves a shard that it takes over. For a `failover`, it counts from the last message of the previous owner. For planned moves (`drain`, `balance`), it counts from when this node learns of the move.",
+                "Time until this node serves a shard that it takes over. For a `failover`, it \
+                 counts from the last message of the previous owner. For planned moves (`drain`, \
+                 `balance`), it counts from when this node learns of the move.",
             )
             .buckets(HANDOFF_SECONDS.into()),
             &["reason"],
@@ -266,32 +273,71 @@ impl Metrics {
             shards: ShardTable::default(),
             jobs: jobs::JobMetrics::register(registry)?,
             traces: Default::default(),
-            disk: Arc::new(DiskMetrics::register(registry)?), memory: Arc::new(MemoryMetrics::register(registry)?),
-            shards_owned: registrar.gauge("dunlin_shards_owned", "Shards that this node serves.")?,
+            disk: Arc::new(DiskMetrics::register(registry)?),
+            memory: Arc::new(MemoryMetrics::register(registry)?),
+            shards_owned: registrar
+                .gauge("dunlin_shards_owned", "Shards that this node serves.")?,
             map_version: registrar.gauge(
                 "dunlin_map_version",
                 "Version of the shard map that this node uses; 0 without one.",
             )?,
-            gateways: registrar.gauge("dunlin_gateways", "Gateways from which this node has received something in the last 2 s.")?,
+            gateways: registrar.gauge(
+                "dunlin_gateways",
+                "Gateways from which this node has received something in the last 2 s.",
+            )?,
             gateways_direct_only: registrar.gauge(
                 "dunlin_gateways_direct_only",
-                "Gateways that receive copies of their own, because they do not read the shared link of this node. Not 0 for minutes: these gateways have an earlier version, or lack the permission to subscribe to `dunlin.*.shared`.",
+                "Gateways that receive copies of their own, because they do not read the shared \
+                 link of this node. Not 0 for minutes: these gateways have an earlier version, or \
+                 lack the permission to subscribe to `dunlin.*.shared`.",
             )?,
-            gateways_gone: registrar.counter("dunlin_gateways_gone_total", "Gateways declared dead by the cluster since this node started, because most nodes received nothing from them for 2 s. Every node counts all of them.")?,
+            gateways_gone: registrar.counter(
+                "dunlin_gateways_gone_total",
+                "Gateways declared dead by the cluster since this node started, because most \
+                 nodes received nothing from them for 2 s. Every node counts all of them.",
+            )?,
             namespaces_differ: registrar.gauge(
                 "dunlin_namespaces_differ",
-                "Nodes whose namespaces currently differ from this node's. Any value but 0 means a mistake in the configuration.",
+                "Nodes whose namespaces currently differ from this node's. Any value but 0 means \
+                 a mistake in the configuration.",
             )?,
-            interest_healed: registrar.counter("dunlin_interest_healed_total", "Differences between the interest of a gateway and what this node knew of it, ended by a restatement.")?,
-            presence_members: registrar.gauges("dunlin_presence_members", "Members of the channels that this node owns, in any protocol, by app. Each connection counts. Channels with `presence = \"count\"` are not included.", &["app"])?,
-            presence_convergence: registrar.histogram("dunlin_presence_convergence_seconds", "Time from when this node begins to serve a shard with present members until it knows all members, because every gateway has stated its own.", &CONVERGENCE_SECONDS)?,
-            publishes_repeated: registrar.counter("dunlin_idempotent_repeats_total", "Publishes that were repeated with their idempotency key and got the first result.")?,
+            interest_healed: registrar.counter(
+                "dunlin_interest_healed_total",
+                "Differences between the interest of a gateway and what this node knew of it, \
+                 ended by a restatement.",
+            )?,
+            presence_members: registrar.gauges(
+                "dunlin_presence_members",
+                "Members of the channels that this node owns, in any protocol, by app. Each \
+                 connection counts. Channels with `presence = \"count\"` are not included.",
+                &["app"],
+            )?,
+            presence_convergence: registrar.histogram(
+                "dunlin_presence_convergence_seconds",
+                "Time from when this node begins to serve a shard with present members until it \
+                 knows all members, because every gateway has stated its own.",
+                &CONVERGENCE_SECONDS,
+            )?,
+            publishes_repeated: registrar.counter(
+                "dunlin_idempotent_repeats_total",
+                "Publishes that were repeated with their idempotency key and got the first result.",
+            )?,
             idempotency_mismatch: keys_refused.with_label_values(&["mismatch"]),
             idempotency_full: keys_refused.with_label_values(&["full"]),
-            failovers: Failovers::of(&registrar.counters("dunlin_failovers_total", "Shards that this node has taken over with everything that was acknowledged, by reason: their owner was restarted (`restart`), announced its end (`farewell`), or was silent or unreachable (`silence`).", &["cause"])?),
+            failovers: Failovers::of(&registrar.counters(
+                "dunlin_failovers_total",
+                "Shards that this node has taken over with everything that was acknowledged, by \
+                 reason: their owner was restarted (`restart`), announced its end (`farewell`), \
+                 or was silent or unreachable (`silence`).",
+                &["cause"],
+            )?),
             moves,
             handoffs,
-            replication_lag: registrar.histogram("dunlin_replication_lag_seconds", "Time from sending changes to a standby until it has confirmed them.", &LAG_SECONDS)?,
+            replication_lag: registrar.histogram(
+                "dunlin_replication_lag_seconds",
+                "Time from sending changes to a standby until it has confirmed them.",
+                &LAG_SECONDS,
+            )?,
             paused: PauseCounters {
                 node: paused.with_label_values(&["node"]),
                 pair: paused.with_label_values(&["pair"]),

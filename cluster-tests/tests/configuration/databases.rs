@@ -79,7 +79,8 @@ async fn postgresql_is_reached_with_the_tls_that_is_asked_for() -> Result<()> {
     };
     let is_encrypted = |name: &str| {
         database.ask(&[&format!(
-            "SELECT DISTINCT ssl FROM pg_stat_ssl JOIN pg_stat_activity USING (pid) WHERE application_name = '{name}'"
+            "SELECT DISTINCT ssl FROM pg_stat_ssl JOIN pg_stat_activity USING (pid) WHERE \
+             application_name = '{name}'"
         )])
     };
 
@@ -227,7 +228,8 @@ async fn the_first_login_at_mysql_works_with_and_without_tls() -> Result<()> {
         ("older", "sha256", "SSL", "useSSL=true"),
     ] {
         database.ask(&[&format!(
-            "CREATE USER `{user}` IDENTIFIED WITH {method}_password BY 'p@ss' REQUIRE {demand}; GRANT SELECT ON main.* TO `{user}`"
+            "CREATE USER `{user}` IDENTIFIED WITH {method}_password BY 'p@ss' REQUIRE {demand}; \
+             GRANT SELECT ON main.* TO `{user}`"
         )])?;
         serves(&url(user, query)).await?;
     }

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use cluster_tests::nats::Folder;
 use cluster_tests::repository;
 
 /// All files below a folder with this ending, sorted, without build output.
@@ -185,6 +186,73 @@ fn crates_depend_in_one_direction() {
         let breach = all.iter().find(|other| forbidden.contains(&other.as_str()));
         assert_eq!(breach, None, "a dependency of {name}");
     }
+}
+
+/// A string that does not fit can make rustfmt leave a whole statement as it is, without a word. So each long
+/// line with a string is moved by a space, and rustfmt must move it back.
+#[test]
+fn no_long_string_turns_rustfmt_off() {
+    let folder = Folder::new().expect("a folder");
+    let mut copies = Vec::new();
+    for path in ["proto", "node", "gateway", "dunlin"]
+        .map(|top| files(top, ".rs"))
+        .concat()
+    {
+        let text = read(&path);
+        let product = text
+            .split("#[cfg(test)]\nmod tests {")
+            .next()
+            .unwrap_or_default();
+        let name = path.strip_prefix(repository()).expect("inside");
+        let is_test = name.to_string_lossy().contains("/tests");
+        let long = Vec::from_iter(
+            product
+                .lines()
+                .filter(|line| has_long_string(line))
+                .map(str::to_owned),
+        );
+        if !is_test && !long.is_empty() {
+            let space = |line: &str| if has_long_string(line) { " " } else { "" };
+            let moved = product
+                .lines()
+                .map(|line| format!("{}{line}\n", space(line)));
+            // Something must follow a last attribute.
+            let moved = String::from_iter(moved) + "fn end() {}";
+            let copy = folder.file(&format!("{}.rs", copies.len()), &moved);
+            copies.push((copy.expect("a copy"), path, long));
+        }
+    }
+    assert!(copies.len() > 20, "the known files are found");
+    let output = Command::new("rustfmt")
+        .args(["--edition=2024", "--config=skip_children=true"])
+        .args(copies.iter().map(|(copy, ..)| copy))
+        .current_dir(repository())
+        .output()
+        .expect("rustfmt runs");
+    assert!(output.status.success(), "{output:?}");
+    let mut skipped = String::new();
+    for (copy, path, long) in copies {
+        let formatted = read(&copy);
+        for line in long {
+            if !formatted.lines().any(|it| it == line) {
+                skipped += &format!("{}: {line}\n", path.display());
+            }
+        }
+    }
+    assert!(
+        skipped.is_empty(),
+        "break these strings with \\:\n{skipped}"
+    );
+}
+
+/// Raw strings cannot be broken.
+fn has_long_string(line: &str) -> bool {
+    let is_code = !["//", "#["]
+        .iter()
+        .any(|start| line.trim_start().starts_with(start));
+    // A line inside a string can have escaped quotes.
+    let quotes = line.replace("\\\"", "").matches('"').count();
+    line.chars().count() > 100 && is_code && quotes > 1 && !line.contains("r#\"")
 }
 
 #[test]

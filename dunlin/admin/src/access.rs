@@ -50,7 +50,8 @@ impl Admin {
     pub fn offer_content_token(&mut self, data: &Path) {
         if self.tokens.is_none() {
             let created = ContentToken::create(data).inspect_err(|error| {
-                tracing::warn!(%error, "could not write content-token into the data directory, so the console shows no users and no data");
+                tracing::warn!(%error, "could not write content-token into the data directory, so \
+                    the console shows no users and no data");
             });
             self.content_token = created.ok().map(Arc::new);
         }
@@ -68,10 +69,12 @@ impl Admin {
                 "set DUNLIN_ADMIN_TOKEN to the token in {}, which is new at each start",
                 token.file.display()
             ),
-            (_, Some(_)) => {
-                "`dunlin token admin` adds one to the token file, without a restart; with the Helm chart, add the scope to admin.extraScopes".into()
+            (_, Some(_)) => "`dunlin token admin` adds one to the token file, without a restart; \
+                             with the Helm chart, add the scope to admin.extraScopes"
+                .into(),
+            _ if self.role == Role::Gateway => {
+                "ask a node instead, as with --admin 127.0.0.1:9611".into()
             }
-            _ if self.role == Role::Gateway => "ask a node instead, as with --admin 127.0.0.1:9611".into(),
             _ => "start this process with --admin-token-file".into(),
         };
         Err((

@@ -91,12 +91,15 @@ async fn perform(
             Ok((_, app)) => {
                 let is_enabled = app.as_ref().is_some_and(|app| app.enabled);
                 let mut says = app_plan::sentences(&id, &edit, is_enabled, &used);
-                says.extend(side_effect(&catalog, &id, app.as_ref()).map(|effect| match effect {
-                    SideEffect::TableRemoved => format!("Take care: {TABLE_REMOVED}."),
-                    SideEffect::SecondTable(first) => format!(
-                        "If app {first} has the paths without /app/KEY, it gets bare_paths = true, and keeps them."
-                    ),
-                }));
+                says.extend(
+                    side_effect(&catalog, &id, app.as_ref()).map(|effect| match effect {
+                        SideEffect::TableRemoved => format!("Take care: {TABLE_REMOVED}."),
+                        SideEffect::SecondTable(first) => format!(
+                            "If app {first} has the paths without /app/KEY, it gets bare_paths = \
+                             true, and keeps them."
+                        ),
+                    }),
+                );
                 Ok(says)
             }
             Err(invalid @ (400, _)) => return Err(invalid.clone().into()),

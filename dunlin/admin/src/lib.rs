@@ -259,7 +259,10 @@ impl Admin {
         }
         if let Some(address) = clients.metrics_listen {
             let listener = TcpListener::bind(address).await.map_err(|error| {
-                Exit::Io.because(format!("could not listen on {address}: {error}; choose another address with --metrics-listen"))
+                Exit::Io.because(format!(
+                    "could not listen on {address}: {error}; choose another address with \
+                     --metrics-listen"
+                ))
             })?;
             let routes = Router::new()
                 .route("/", get(async || "OK"))

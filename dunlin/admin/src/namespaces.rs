@@ -41,7 +41,10 @@ impl NamespaceReview {
             || self.limit != limit
         {
             let shadowed = own.shadowed().map(|(entry, earlier)| {
-                let why = format!("it never applies, because the earlier entry with {earlier} has all its channels");
+                let why = format!(
+                    "it never applies, because the earlier entry with {earlier} has all its \
+                     channels"
+                );
                 (entry.to_string(), why)
             });
             let conflicts = namespace_rules

@@ -114,12 +114,15 @@ pub(crate) fn reword(path: &str, message: &str) -> String {
         }
         (_, "invalid type: map, expected a sequence") if headers().any(is_list) => {
             format!(
-                "each entry begins with the line [[{key}]], with two brackets; its keys and its own tables follow that line"
+                "each entry begins with the line [[{key}]], with two brackets; its keys and its \
+                 own tables follow that line"
             )
         }
         ("log", _) => format!("expected \"text\" or \"json\"; {LOG_LEVEL}"),
-        ("namespaces.presence", _) => "expected \"list\" or \"count\". Every channel whose name begins with presence- has members; \
-            `presence = true` belongs in [[apps.centrifuge.namespaces]], for an app from Centrifugo"
+        ("namespaces.presence", _) => "expected \"list\" or \"count\". Every channel whose name \
+                                       begins with presence- has members; `presence = true` \
+                                       belongs in [[apps.centrifuge.namespaces]], for an app from \
+                                       Centrifugo"
             .into(),
         _ => message.into(),
     }

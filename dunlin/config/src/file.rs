@@ -88,7 +88,8 @@ impl File {
         Self::parse_for(&text, is_used).map_err(|Problem { line, message }| {
             Exit::Config.because(match line {
                 _ if text.trim_start().starts_with('{') => format!(
-                    "{shown}:1: expected TOML, not JSON; `dunlin import` converts the files of other servers"
+                    "{shown}:1: expected TOML, not JSON; `dunlin import` converts the files of \
+                     other servers"
                 ),
                 Some(line) => format!("{shown}:{line}: {message}"),
                 None => format!("{shown}: {message}"),

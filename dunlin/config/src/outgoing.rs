@@ -21,10 +21,13 @@ pub fn install_trust(server: Option<&Server>) -> Vec<String> {
     );
     let unverified = trust.mastodon_unverified.then(|| match instance {
         Some(_) => format!(
-            "{UNVERIFIED}=0: the certificates of PostgreSQL and Redis are not verified, so others in the network can read and change the traffic; name their authority in NODE_EXTRA_CA_CERTS instead"
+            "{UNVERIFIED}=0: the certificates of PostgreSQL and Redis are not verified, so others \
+             in the network can read and change the traffic; name their authority in \
+             NODE_EXTRA_CA_CERTS instead"
         ),
         None => format!(
-            "{UNVERIFIED}=0 has no effect here, and certificates are verified; name a private authority or a self-signed certificate in NODE_EXTRA_CA_CERTS"
+            "{UNVERIFIED}=0 has no effect here, and certificates are verified; name a private \
+             authority or a self-signed certificate in NODE_EXTRA_CA_CERTS"
         ),
     });
     let problems = trust

@@ -235,7 +235,11 @@ impl Wanted {
             _ if need == TlsMode::Off => None,
             (Some(certificate), Some(key)) => Some((certificate, key)),
             (None, None) => None,
-            _ => return Err("a client certificate needs both sslcert and sslkey; the authority of the server is sslrootcert".into()),
+            _ => {
+                return Err("a client certificate needs both sslcert and sslkey; the \
+                                authority of the server is sslrootcert"
+                    .into());
+            }
         };
         Ok(Decision {
             encryption: Encryption {

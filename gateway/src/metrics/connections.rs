@@ -62,27 +62,74 @@ impl ConnectionMetrics {
             &["kind", "source"],
         )?;
         let metrics = Self {
-            connects: registrar.counters("dunlin_connects_total", "Attempts of clients to connect, by type and result: `ok`, a fault of the client or of a proxy of its app (`refused`), a limit of its app or address (`rate_limited`), a full gateway (`overload`), or another fault, as of PostgreSQL (`failed`).", &["type", "result"])?,
-            disconnects: registrar.counters("dunlin_disconnects_total", "Accepted client connections that have ended, by type and reason.", &["type", "reason"])?,
-            sent_on: registrar.counters("dunlin_clients_sent_on_total", "New clients that were asked to connect again because another gateway has more room, by reason: this one is far above its share (above_share), is full (full), or is full and sends on more clients than arrive at the others (full_delayed).", &["reason"])?,
-            moved: registrar.counters("dunlin_clients_moved_total", "Clients that were disconnected so that they connect to a gateway with more room, by whether they can resume all their channels.", &["resumes"])?,
+            connects: registrar.counters(
+                "dunlin_connects_total",
+                "Attempts of clients to connect, by type and result: `ok`, a fault of the client \
+                 or of a proxy of its app (`refused`), a limit of its app or address \
+                 (`rate_limited`), a full gateway (`overload`), or another fault, as of \
+                 PostgreSQL (`failed`).",
+                &["type", "result"],
+            )?,
+            disconnects: registrar.counters(
+                "dunlin_disconnects_total",
+                "Accepted client connections that have ended, by type and reason.",
+                &["type", "reason"],
+            )?,
+            sent_on: registrar.counters(
+                "dunlin_clients_sent_on_total",
+                "New clients that were asked to connect again because another gateway has more \
+                 room, by reason: this one is far above its share (above_share), is full (full), \
+                 or is full and sends on more clients than arrive at the others (full_delayed).",
+                &["reason"],
+            )?,
+            moved: registrar.counters(
+                "dunlin_clients_moved_total",
+                "Clients that were disconnected so that they connect to a gateway with more room, \
+                 by whether they can resume all their channels.",
+                &["resumes"],
+            )?,
             duration: registrar.histogram(
                 "dunlin_connection_duration_seconds",
                 "How long client connections lasted.",
-                &[1.0, 10.0, 60.0, 300.0, 1_800.0, 7_200.0, 43_200.0, 172_800.0],
+                &[
+                    1.0, 10.0, 60.0, 300.0, 1_800.0, 7_200.0, 43_200.0, 172_800.0,
+                ],
             )?,
             handshake_duration: registrar.histogram(
                 "dunlin_handshake_duration_seconds",
-                "Time from accepting a client's connection, or from its request on an existing one, until a worker owns it and sends the response.",
-                &[0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 5.0],
+                "Time from accepting a client's connection, or from its request on an existing \
+                 one, until a worker owns it and sends the response.",
+                &[
+                    0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 5.0,
+                ],
             )?,
-            draining: registrar.gauge("dunlin_draining", "1 while this gateway shuts down and disconnects its clients.")?,
+            draining: registrar.gauge(
+                "dunlin_draining",
+                "1 while this gateway shuts down and disconnects its clients.",
+            )?,
             panics: errors_total.with_label_values(&["panic", "connection"]),
-            messages_received: registrar.counters("dunlin_messages_received_total", "Messages from clients, by type and operation.", &["type", "op"])?,
-            websocket_errors: registrar.counters("dunlin_websocket_errors_total", "Input of WebSocket clients that was not acceptable, by kind.", &["kind"])?,
+            messages_received: registrar.counters(
+                "dunlin_messages_received_total",
+                "Messages from clients, by type and operation.",
+                &["type", "op"],
+            )?,
+            websocket_errors: registrar.counters(
+                "dunlin_websocket_errors_total",
+                "Input of WebSocket clients that was not acceptable, by kind.",
+                &["kind"],
+            )?,
             accept_errors: errors_total.with_label_values(&["accept", "server"]),
-            memory: registrar.gauge("dunlin_client_memory_bytes", "Memory that this gateway counts for its connections, their requests and their channels. Beyond `clients_mib`, which it logs at its start, it closes the largest connections.")?,
-            capacity: registrar.gauge("dunlin_connections_max", "Maximum number of client connections at this gateway: `connections_max`, or less if the limit of open files allows fewer.")?,
+            memory: registrar.gauge(
+                "dunlin_client_memory_bytes",
+                "Memory that this gateway counts for its connections, their requests and their \
+                 channels. Beyond `clients_mib`, which it logs at its start, it closes the \
+                 largest connections.",
+            )?,
+            capacity: registrar.gauge(
+                "dunlin_connections_max",
+                "Maximum number of client connections at this gateway: `connections_max`, or less \
+                 if the limit of open files allows fewer.",
+            )?,
         };
         metrics.prime();
         Ok(metrics)

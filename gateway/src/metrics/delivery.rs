@@ -29,17 +29,20 @@ impl DeliveryMetrics {
     pub(super) fn register(registrar: &Registrar<'_>) -> prometheus::Result<Self> {
         let deliveries = registrar.counters(
             "dunlin_deliveries_total",
-            "Deliveries of messages to clients, by result: written or queued (ok), the client had disconnected (client_gone), or was too slow (slow_dropped).",
+            "Deliveries of messages to clients, by result: written or queued (ok), the client had \
+             disconnected (client_gone), or was too slow (slow_dropped).",
             &["result"],
         )?;
         let slow = registrar.counters(
             "dunlin_slow_consumers_total",
-            "Clients that read too slowly, by action: disconnected, or skipped until they had caught up, and then sent the missed publications (gap).",
+            "Clients that read too slowly, by action: disconnected, or skipped until they had \
+             caught up, and then sent the missed publications (gap).",
             &["action"],
         )?;
         let skipped = registrar.counters(
             "dunlin_writes_skipped_total",
-            "Deliveries that were skipped, by reason: the connection was closing, or too much data waited for it, so that the client receives them later (backpressure).",
+            "Deliveries that were skipped, by reason: the connection was closing, or too much \
+             data waited for it, so that the client receives them later (backpressure).",
             &["reason"],
         )?;
         let lag = registrar.add(HistogramVec::new(
@@ -52,13 +55,19 @@ impl DeliveryMetrics {
             slow_dropped: deliveries.with_label_values(&["slow_dropped"]),
             slow_disconnected: slow.with_label_values(&["disconnected"]),
             slow_gap: slow.with_label_values(&["gap"]),
-            outbox_bytes: registrar.gauge("dunlin_outbox_bytes", "Bytes that wait to be written to clients whose sockets are full.")?,
+            outbox_bytes: registrar.gauge(
+                "dunlin_outbox_bytes",
+                "Bytes that wait to be written to clients whose sockets are full.",
+            )?,
             skipped_closing: skipped.with_label_values(&["closing"]),
             skipped_backpressure: skipped.with_label_values(&["backpressure"]),
             e2e_latency: registrar.histogram(
                 "dunlin_e2e_latency_seconds",
-                "Time from accepting a publication until a worker has written it to the last of its clients.",
-                &[0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5],
+                "Time from accepting a publication until a worker has written it to the last of \
+                 its clients.",
+                &[
+                    0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5,
+                ],
             )?,
             worker_lag: lag.with_label_values(&["worker"]),
             fanout_recipients: registrar.histogram(
@@ -68,17 +77,31 @@ impl DeliveryMetrics {
             )?,
             fanout_duration: registrar.histogram(
                 "dunlin_fanout_duration_seconds",
-                "Time from a worker's first write of a publication to its last. Does not include data that waits for full sockets.",
-                &[0.00001, 0.0001, 0.0005, 0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5],
+                "Time from a worker's first write of a publication to its last. Does not include \
+                 data that waits for full sockets.",
+                &[
+                    0.00001, 0.0001, 0.0005, 0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0,
+                    2.5,
+                ],
             )?,
             fanout_share: registrar.histogram(
                 "dunlin_fanout_share_ratio",
                 "Recipients of one publication as a fraction of a worker's connections.",
                 &[0.001, 0.005, 0.01, 0.05, 0.1, 0.25, 0.5, 0.75, 1.0],
             )?,
-            fanout_batches: registrar.counter("dunlin_fanout_batches_total", "Slices into which workers divide deliveries.")?,
-            fanout_yields: registrar.counter("dunlin_fanout_yields_total", "Times that a worker interrupted a delivery for other tasks.")?,
-            fanout_shortcuts: registrar.counter("dunlin_fanout_shortcuts_total", "Times that a publication was delivered in place of an idle worker, without waking it.")?,
+            fanout_batches: registrar.counter(
+                "dunlin_fanout_batches_total",
+                "Slices into which workers divide deliveries.",
+            )?,
+            fanout_yields: registrar.counter(
+                "dunlin_fanout_yields_total",
+                "Times that a worker interrupted a delivery for other tasks.",
+            )?,
+            fanout_shortcuts: registrar.counter(
+                "dunlin_fanout_shortcuts_total",
+                "Times that a publication was delivered in place of an idle worker, without \
+                 waking it.",
+            )?,
         })
     }
 }

@@ -48,7 +48,8 @@ impl MeshMetrics {
         )?;
         let shared_entries = registrar.counters(
             "dunlin_shared_entries_total",
-            "Publications that arrived by the shared links of nodes, by whether this gateway follows their channel. `no` is the cost of sharing.",
+            "Publications that arrived by the shared links of nodes, by whether this gateway \
+             follows their channel. `no` is the cost of sharing.",
             &["followed"],
         )?;
         Ok(Self {
@@ -56,25 +57,32 @@ impl MeshMetrics {
             beats_sent: published.with_label_values(&[bus, "beat"]),
             malformed: errors.with_label_values(&[bus, "malformed"]),
             refused: errors.with_label_values(&[bus, "refused"]),
-            nodes_silent: registrar.gauge("dunlin_nodes_silent", "Nodes that have been silent for 2 s.")?,
+            nodes_silent: registrar.gauge(
+                "dunlin_nodes_silent",
+                "Nodes that have been silent for 2 s.",
+            )?,
             revocations: registrar.gauge(
                 "dunlin_standings",
-                "Users that are revoked or blocked, or were until recently, in the whole cluster. A gateway without a revocable app has 0.",
+                "Users that are revoked or blocked, or were until recently, in the whole cluster. \
+                 A gateway without a revocable app has 0.",
             )?,
             foreign_beats: registrar
                 .counters(
                     "dunlin_strangers_total",
-                    "Beats from processes of another cluster that uses this cluster's name on the bus, by kind of process.",
+                    "Beats from processes of another cluster that uses this cluster's name on the \
+                     bus, by kind of process.",
                     &["kind"],
                 )?
                 .with_label_values(&["node"]),
             interest_restated: registrar.counter(
                 "dunlin_interest_restated_total",
-                "Times that the gateway joined all channels of a shard again, because the owner had requested it or the cluster had declared the gateway dead.",
+                "Times that the gateway joined all channels of a shard again, because the owner \
+                 had requested it or the cluster had declared the gateway dead.",
             )?,
             declared_gone: registrar.counter(
                 "dunlin_declared_gone_total",
-                "Times that the cluster had declared this gateway dead, because it had been silent for 2 s, so that it continued with a new incarnation.",
+                "Times that the cluster had declared this gateway dead, because it had been \
+                 silent for 2 s, so that it continued with a new incarnation.",
             )?,
             replies_received: received.with_label_values(&[bus, "reply"]),
             batches_received: received.with_label_values(&[bus, "batch"]),

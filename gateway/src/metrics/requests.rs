@@ -33,13 +33,17 @@ impl RequestMetrics {
     pub(super) fn register(registrar: &Registrar<'_>) -> prometheus::Result<Self> {
         let publishes = registrar.counters(
             "dunlin_publishes_total",
-            "Requests to publish, by source (`http`, `client`, `playground`) and result: `ok`, a fault of the caller, its proxy or its issuer (`refused`), a limit (`rate_limited`), or a fault of Dunlin (`failed`). A batch or a broadcast counts once, with its worst result.",
+            "Requests to publish, by source (`http`, `client`, `playground`) and result: `ok`, a \
+             fault of the caller, its proxy or its issuer (`refused`), a limit (`rate_limited`), \
+             or a fault of Dunlin (`failed`). A batch or a broadcast counts once, with its worst \
+             result.",
             &["source", "result"],
         )?;
         Ok(Self {
             total: registrar.counters(
                 "dunlin_http_requests_total",
-                "HTTP requests, by route, method and status code. A publish whose caller has left before the response has the code 499.",
+                "HTTP requests, by route, method and status code. A publish whose caller has left \
+                 before the response has the code 499.",
                 &["route", "method", "code"],
             )?,
             duration: registrar.add(HistogramVec::new(

@@ -39,14 +39,16 @@ impl SubscriptionMetrics {
         )?;
         let unsubscribes = registrar.counters(
             "dunlin_channel_unsubscribes_total",
-            "Subscriptions ended, by reason: the `client` has asked, the `server` has decided, or the connection has ended (`disconnect`).",
+            "Subscriptions ended, by reason: the `client` has asked, the `server` has decided, or \
+             the connection has ended (`disconnect`).",
             &["reason"],
         )?;
         let recoveries = registrar.counters("dunlin_recoveries_total", "Clients that resumed a channel, by result: they received what they had missed (recovered), had missed nothing (not_needed), or could not get it (gap).", &["result"])?;
         let metrics = Self {
             current: registrar.gauge(
                 "dunlin_subscriptions",
-                "Current subscriptions of all clients. Like the other metrics of subscriptions, it leaves out `#server-to-user-…` and the system channels of Mastodon.",
+                "Current subscriptions of all clients. Like the other metrics of subscriptions, \
+                 it leaves out `#server-to-user-…` and the system channels of Mastodon.",
             )?,
             active_channels: registrar.gauge(
                 "dunlin_active_channels",

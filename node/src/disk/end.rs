@@ -36,7 +36,8 @@ impl EndFile {
         };
         Ok(EndMark::decode(&bytes).unwrap_or_else(|| {
             let file = self.path.display();
-            tracing::warn!(%file, "the file is incomplete, as after a power cut, so this start cannot notice a lost end of the log");
+            tracing::warn!(%file, "the file is incomplete, as after a power cut, so this start \
+                cannot notice a lost end of the log");
             EndMark::default()
         }))
     }

@@ -206,7 +206,8 @@ impl Segments {
             %folder,
             ?found,
             synced = ?mark.end,
-            "the log has lost its end or is missing: acknowledged publications and webhook jobs may be gone from this disk. Check the disk, unless the log was removed on purpose"
+            "the log has lost its end or is missing: acknowledged publications and webhook jobs \
+             may be gone from this disk. Check the disk, unless the log was removed on purpose"
         );
         let cause = "it ends before the last synced write, or is missing";
         conditions::raise_for(

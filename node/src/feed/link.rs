@@ -232,7 +232,11 @@ impl From<RedisError> for Error {
             None if error.is_timeout() => Self::Failed("its machine cannot be reached".into()),
             None if error.is_io_error() => Self::Closed,
             // The text of the error may quote what has arrived.
-            None => Self::Failed("the server does not speak the protocol of Redis; check the port, and whether it expects TLS".into()),
+            None => Self::Failed(
+                "the server does not speak the protocol of Redis; check the port, and whether it \
+                 expects TLS"
+                    .into(),
+            ),
         }
     }
 }

@@ -72,7 +72,8 @@ impl ClusterMetrics {
             gossiping: GossipMetrics::register(registry)?,
             is_leader: registrar.gauge(
                 "dunlin_raft_is_leader",
-                "1 on the leader; 0 on all other nodes, and on a leader that a majority of the voters has not answered for a second.",
+                "1 on the leader; 0 on all other nodes, and on a leader that a majority of the \
+                 voters has not answered for a second.",
             )?,
             term: registrar.gauge("dunlin_raft_term", "The term of Raft.")?,
             voters: registrar.gauge("dunlin_raft_voters", "Nodes that vote.")?,
@@ -82,7 +83,8 @@ impl ClusterMetrics {
             )?,
             stalled: registrar.gauge(
                 "dunlin_nodes_disk_stalled",
-                "Nodes that get no shards because they are stalled, by their disks or otherwise, as known to this node.",
+                "Nodes that get no shards because they are stalled, by their disks or otherwise, \
+                 as known to this node.",
             )?,
             last_log: registrar.gauge(
                 "dunlin_raft_last_log_index",
@@ -92,7 +94,10 @@ impl ClusterMetrics {
                 "dunlin_raft_applied_index",
                 "Index of the last log entry that this node has applied.",
             )?,
-            leader_changes: registrar.counter("dunlin_raft_leader_changes_total", "How often the leader has changed, as seen by this node.")?,
+            leader_changes: registrar.counter(
+                "dunlin_raft_leader_changes_total",
+                "How often the leader has changed, as seen by this node.",
+            )?,
             gossip,
             unassigned: registrar.gauge(
                 "dunlin_shards_unassigned",
@@ -100,18 +105,25 @@ impl ClusterMetrics {
             )?,
             unprotected: registrar.gauge(
                 "dunlin_shards_without_standby",
-                "Shards of the cluster that no other node has completely, as known to this node. Their state would be lost with their owner.",
+                "Shards of the cluster that no other node has completely, as known to this node. \
+                 Their state would be lost with their owner.",
             )?,
             moving: registrar.gauge(
                 "dunlin_shards_moving",
-                "Shards of the cluster that are to get another owner or standby, as known to this node.",
+                "Shards of the cluster that are to get another owner or standby, as known to this \
+                 node.",
             )?,
             load_ratio: registrar.add(Gauge::new(
-                    "dunlin_node_load_ratio",
-                    "Estimated load of the busiest node divided by the mean of all nodes that own shards, over 5 minutes. Only the leader knows it, 5 minutes after it became the leader; otherwise 0.",
-                )?,
+                "dunlin_node_load_ratio",
+                "Estimated load of the busiest node divided by the mean of all nodes that own \
+                 shards, over 5 minutes. Only the leader knows it, 5 minutes after it became the \
+                 leader; otherwise 0.",
+            )?)?,
+            exchanges: registrar.counter(
+                "dunlin_shard_exchanges_total",
+                "How often this node, as the leader, has exchanged two shards between a busy and \
+                 an idle node.",
             )?,
-            exchanges: registrar.counter("dunlin_shard_exchanges_total", "How often this node, as the leader, has exchanged two shards between a busy and an idle node.")?,
             certificate_expiry: of_certificate(runtime::pem::EXPIRY_METRIC)?,
             certificate_lifetime: of_certificate(runtime::pem::LIFETIME_METRIC)?,
             certificate_reloads: ["ok", "failed"]

@@ -75,7 +75,8 @@ impl RaftMetrics {
             )?,
             snapshot_index: registrar.gauge(
                 "dunlin_raft_snapshot_index",
-                "Index of the last log entry in the last snapshot of this process; 0 if it has made none.",
+                "Index of the last log entry in the last snapshot of this process; 0 if it has \
+                 made none.",
             )?,
             snapshot_bytes: registrar.gauge(
                 "dunlin_raft_snapshot_bytes",
@@ -118,12 +119,15 @@ impl GossipMetrics {
         Ok(Self {
             sent: messages.with_label_values(&["sent"]),
             received: messages.with_label_values(&["received"]),
-            suspicions: registrar.counter("dunlin_gossip_suspicions_total", "How often a node was newly suspected to be dead. No decision depends on it.")?,
-            convergence: registrar.add(Gauge::new(
-                    "dunlin_gossip_convergence_seconds",
-                    "Age of the oldest gossip report among the nodes that gossip has not given up. Each node sends a report every second, so the value is about 1.",
-                )?,
+            suspicions: registrar.counter(
+                "dunlin_gossip_suspicions_total",
+                "How often a node was newly suspected to be dead. No decision depends on it.",
             )?,
+            convergence: registrar.add(Gauge::new(
+                "dunlin_gossip_convergence_seconds",
+                "Age of the oldest gossip report among the nodes that gossip has not given up. \
+                 Each node sends a report every second, so the value is about 1.",
+            )?)?,
         })
     }
 }

@@ -30,11 +30,12 @@ impl DiskMetrics {
             bytes: registrar.gauge("dunlin_disk_log_bytes", "Size of the log on disk.")?,
             full: registrar.gauge(
                 "dunlin_disk_full",
-                "1 while the log cannot grow, so that publications to durable channels are refused.",
+                "1 while the log cannot grow, so that publications to durable channels are \
+                 refused.",
             )?,
             compactions: registrar.add(compactions)?,
-            sync_duration: registrar.add(Histogram::with_opts(syncs.buckets(SYNC_SECONDS.into()))?,
-            )?,
+            sync_duration: registrar
+                .add(Histogram::with_opts(syncs.buckets(SYNC_SECONDS.into()))?)?,
         })
     }
 }

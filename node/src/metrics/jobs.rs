@@ -50,12 +50,16 @@ impl JobMetrics {
             )?,
             lost: registrar.counters(
                 "dunlin_jobs_final_failures_total",
-                "Webhook events that were given up, by reason: expired, refused, removed or overflow.",
+                "Webhook events that were given up, by reason: expired, refused, removed or \
+                 overflow.",
                 &["app", "endpoint", "reason"],
             )?,
             last_answers: registrar.counters(
                 "dunlin_jobs_given_up_total",
-                "Webhook events that were given up, by the last answer of the endpoint: `unreachable` (no answer), `unavailable` (408, 429, 502 to 504), `unauthorized` (401, 403), `gone` (404, 410), `redirect`, `server_error`, `rejected` (any other status), or `none` (no request had failed, or the endpoint was removed).",
+                "Webhook events that were given up, by the last answer of the endpoint: \
+                 `unreachable` (no answer), `unavailable` (408, 429, 502 to 504), `unauthorized` \
+                 (401, 403), `gone` (404, 410), `redirect`, `server_error`, `rejected` (any other \
+                 status), or `none` (no request had failed, or the endpoint was removed).",
                 &["app", "endpoint", "answer"],
             )?,
             gauges: [

@@ -206,9 +206,10 @@ pub(crate) fn explain(error: &rustls::Error) -> String {
         E::NotValidYet | E::NotValidYetContext { .. } => {
             "it is not valid yet; check the clocks of all machines".into()
         }
-        E::UnknownIssuer | E::BadSignature => {
-            "it was signed by another authority than ca.crt; all nodes of a cluster need certificates of the same authority".into()
-        }
+        E::UnknownIssuer | E::BadSignature => "it was signed by another authority than ca.crt; \
+                                               all nodes of a cluster need certificates of the \
+                                               same authority"
+            .into(),
         other => other.to_string(),
     }
 }

@@ -15,9 +15,9 @@ use proto::time::Timestamp;
 
 /// Declares kinds as constants, and `ALL` as their list.
 macro_rules! kinds {
-    ($($(#[$doc:meta])* $name:ident = $kind:expr;)*) => {
-        $($(#[$doc])* pub const $name: &proto::condition::Kind = &$kind;)*
-        pub(super) const ALL: &[&proto::condition::Kind] = &[$($name),*];
+    ($($(#[$doc:meta])* pub const $name:ident: &Kind = $kind:expr;)*) => {
+        $($(#[$doc])* pub const $name: &Kind = $kind;)*
+        pub(super) const ALL: &[&Kind] = &[$($name),*];
     };
 }
 

@@ -57,7 +57,9 @@ pub fn collisions(issuers: &[Issuer]) -> Vec<String> {
             let shared: Vec<String> = user.into_iter().chain(channels).collect();
             if !shared.is_empty() {
                 warnings.push(format!(
-                    "the issuers {:?} and {:?} share {}: two people with the same id at these issuers get each other's messages; give each issuer its own prefix, such as staff-{{sub}}",
+                    "the issuers {:?} and {:?} share {}: two people with the same id at these \
+                     issuers get each other's messages; give each issuer its own prefix, such as \
+                     staff-{{sub}}",
                     earlier.name,
                     later.name,
                     shared.join(" and "),

@@ -79,7 +79,10 @@ impl Namespaces {
         // The rest is for the map, which is in the same reply.
         let (bytes, most) = (self.encode(true).len(), limit.message() / 16 * 15);
         (bytes > most).then(|| {
-            format!("its [[namespaces]] take {bytes} bytes on the bus, where {most} are safe, so gateways may not get them; use fewer or shorter patterns")
+            format!(
+                "its [[namespaces]] take {bytes} bytes on the bus, where {most} are safe, so \
+                 gateways may not get them; use fewer or shorter patterns"
+            )
         })
     }
 

@@ -69,34 +69,49 @@ impl Script {
             Self::NewChannels => pusher(new(300).map(|it| subscribe(&it)).collect()),
             Self::ChangingChannels => {
                 let leave = |channel: &str| event("unsubscribe", json!({ "channel": channel }));
-                pusher(new(200).flat_map(|it| [subscribe(&it), leave(&it)]).collect())
+                pusher(
+                    new(200)
+                        .flat_map(|it| [subscribe(&it), leave(&it)])
+                        .collect(),
+                )
             }
             Self::Rewinds => pusher(old().take(50).map(|(it, _)| rewind(it)).collect()),
             Self::RewindsOfNewChannels => pusher(new(200).map(|it| rewind(&it)).collect()),
             Self::RewindingStream => {
-                let channels = String::from_iter(old().take(30).map(|it| format!("&channel={}", it.0)));
-                get(format!("/app/{KEY}/sse?rewind={}{channels}", 1 + number % 100)).into_bytes()
+                let channels =
+                    String::from_iter(old().take(30).map(|it| format!("&channel={}", it.0)));
+                get(format!(
+                    "/app/{KEY}/sse?rewind={}{channels}",
+                    1 + number % 100
+                ))
+                .into_bytes()
             }
             Self::Recovery => {
                 let wish = |epoch| json!({ "recover": true, "epoch": epoch, "offset": number % 5 });
-                let subs = Map::from_iter(old().take(50).map(|(it, epoch)| (it.clone(), wish(epoch))));
+                let subs =
+                    Map::from_iter(old().take(50).map(|(it, epoch)| (it.clone(), wish(epoch))));
                 centrifuge(vec![json!({ "id": 1, "connect": { "subs": subs } })])
             }
             Self::LargeRoom => enter(vec!["room".into()]),
             Self::OwnRooms => enter(new(30).collect()),
             Self::Histories => {
-                let read = |(id, (channel, _)): (usize, &(String, String))| {
-                    json!({ "id": id, "history": { "channel": channel, "limit": 50 } })
-                };
+                let read = |(id, (channel, _)): (usize, &(String, String))| json!({ "id": id, "history": { "channel": channel, "limit": 50 } });
                 let connect = json!({ "id": 1, "connect": {} });
-                centrifuge([connect].into_iter().chain((2..50).zip(old()).map(read)).collect())
+                centrifuge(
+                    [connect]
+                        .into_iter()
+                        .chain((2..50).zip(old()).map(read))
+                        .collect(),
+                )
             }
             Self::PipelinedHistories => {
-                let read = |(it, _): &(String, String)| get(format!("/apps/app-id/channels/{it}/history"));
+                let read =
+                    |(it, _): &(String, String)| get(format!("/apps/app-id/channels/{it}/history"));
                 String::from_iter(old().take(20).map(read)).into_bytes()
             }
             Self::UnfinishedBody => format!(
-                "POST /app/{KEY}/emulation HTTP/1.1\r\nhost: a\r\ncontent-length: 60000\r\n\r\n{:59000}",
+                "POST /app/{KEY}/emulation HTTP/1.1\r\nhost: a\r\ncontent-length: \
+                 60000\r\n\r\n{:59000}",
                 ""
             )
             .into_bytes(),
@@ -108,7 +123,8 @@ impl Script {
                 [head.into_bytes(), compressed_frame(&connect)].concat()
             }
             Self::StreamsOverHttp2 => {
-                let target = |(it, _): &(String, String)| format!("/app/{KEY}/sse?rewind=100&channel={it}");
+                let target =
+                    |(it, _): &(String, String)| format!("/app/{KEY}/sse?rewind=100&channel={it}");
                 over_http2(old().take(4).map(target))
             }
         }

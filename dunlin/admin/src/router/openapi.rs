@@ -17,7 +17,9 @@ const FILE: &str = concat!(
 
 const INTRODUCTION: &str = "Each operation names the scope that its token needs. `cluster:admin` includes `cluster:read`; no other scope includes another. `dunlin token admin` creates a token. A process without a token file needs none, but refuses unknown host names, and changes with an `Origin` header. It grants `content:read` only to the token in the file `content-token` of its data directory; `dunlin dev` grants it to all.
 
-With `{\"plan\": true}`, a request that takes a body changes nothing and returns a plan. With the `expect` of that plan, it runs if the plan still holds, and gets 409 otherwise. Without either, it runs at once.
+With `{\"plan\": true}`, a request that takes a body changes nothing and returns a plan. With the \
+                            `expect` of that plan, it runs if the plan still holds, and gets 409 \
+                            otherwise. Without either, it runs at once.
 
 Every GET route also serves HEAD. Later versions may add members to responses.";
 
@@ -121,7 +123,8 @@ impl Description {
     fn body(&mut self, body: Body, members: &[&Parameter]) -> Value {
         let mut properties = json!({
             "plan": { "type": "boolean", "description": "Change nothing, and return the plan." },
-            "expect": { "type": "string", "description": "The `expect` of a plan. The action runs only if that plan still holds." },
+            "expect": { "type": "string", "description": "The `expect` of a plan. The action runs \
+             only if that plan still holds." },
         });
         for member in members {
             properties[member.name] = self.parameter(member)["schema"].take();
@@ -151,7 +154,8 @@ impl Description {
                 "202": json_response("The change has begun.", json!(result)),
             }),
             ([], ..) => json!({
-                "200": json_response("The result, or the plan on request.", json!({ "anyOf": [result, plan] })),
+                "200": json_response("The result, or the plan on \
+                 request.", json!({ "anyOf": [result, plan] })),
             }),
             (types, ..) => {
                 let content = Value::from_iter(types.iter().map(|name| (*name, json!({}))));
@@ -207,7 +211,8 @@ impl Description {
                         "type": "apiKey",
                         "in": "header",
                         "name": "X-Dunlin-Authorization",
-                        "description": "`Bearer TOKEN`, behind a proxy that uses `Authorization` itself.",
+                        "description": "`Bearer TOKEN`, behind a proxy that uses `Authorization` \
+                         itself.",
                     },
                 },
                 "responses": errors,

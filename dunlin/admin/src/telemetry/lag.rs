@@ -48,7 +48,8 @@ impl Percentiles {
             let mut family = MetricFamily::default();
             family.set_name(format!("dunlin_runtime_lag_p{percent}_seconds"));
             family.set_help(format!(
-                "The {percent}th percentile of `{NAME}` since the last scrape, and at least over 10 s."
+                "The {percent}th percentile of `{NAME}` since the last scrape, and at least over \
+                 10 s."
             ));
             family.set_field_type(MetricType::GAUGE);
             family

@@ -65,9 +65,19 @@ impl Edit {
     /// The app is not in a state for this change.
     pub fn apply(self, stored: Option<Settings>) -> Result<Option<Settings>, Refusal> {
         let mut settings = match (&self, stored) {
-            (Self::Add(_), Some(_)) => return Err((409, "an app with this id exists; change it with `dunlin apps set`".into())),
+            (Self::Add(_), Some(_)) => {
+                return Err((
+                    409,
+                    "an app with this id exists; change it with `dunlin apps set`".into(),
+                ));
+            }
             (Self::Add(_), None) => Settings::new(),
-            (_, stored) => stored.ok_or((404, "no app with this id is stored; apps of files, flags, variables and databases are changed there".to_owned()))?,
+            (_, stored) => stored.ok_or((
+                404,
+                "no app with this id is stored; apps of files, flags, variables and databases are \
+                 changed there"
+                    .to_owned(),
+            ))?,
         };
         match self {
             Self::Add(keys) | Self::Set(keys) => settings.extend(keys),

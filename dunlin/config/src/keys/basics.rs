@@ -53,11 +53,13 @@ impl Basics {
 
     pub(crate) fn data(&self, role: &str) -> Result<PathBuf, String> {
         let data = self.data.clone();
-        data.filter(|path| !path.as_os_str().is_empty()).ok_or_else(|| {
-            format!(
-                "a {role} needs its own directory for data that must survive a restart: set it with --data DIR, or name your configuration file with --config FILE"
-            )
-        })
+        data.filter(|path| !path.as_os_str().is_empty())
+            .ok_or_else(|| {
+                format!(
+                    "a {role} needs its own directory for data that must survive a restart: set \
+                     it with --data DIR, or name your configuration file with --config FILE"
+                )
+            })
     }
 }
 

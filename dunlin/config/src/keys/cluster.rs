@@ -95,7 +95,8 @@ impl Cluster {
     pub(crate) fn certs(&self) -> Result<PathBuf, &'static str> {
         let certs = self.certs.clone();
         certs.filter(|path| !path.as_os_str().is_empty()).ok_or(
-            "a node needs certificates: create them with `dunlin certs` and set their directory with --certs DIR",
+            "a node needs certificates: create them with `dunlin certs` and set their directory \
+             with --certs DIR",
         )
     }
 

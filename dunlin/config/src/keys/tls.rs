@@ -82,7 +82,9 @@ impl Tls {
         }
         if self.tls_cert.is_some() {
             return Err(
-                "acme and tls_cert are both set; the certificate is either ordered or read from files, so remove one of them".into(),
+                "acme and tls_cert are both set; the certificate is either ordered or read from \
+                 files, so remove one of them"
+                    .into(),
             );
         }
         let mut domains: Vec<String> = Vec::new();

@@ -68,8 +68,10 @@ impl Variables {
             }
             let host = self.get("REDIS_HOST").unwrap_or("127.0.0.1");
             Server {
-                place: place(host, self.number("REDIS_PORT")?.unwrap_or(6_379))
-                    .ok_or("REDIS_HOST: expected the name or address of a host; a URL belongs in REDIS_URL")?,
+                place: place(host, self.number("REDIS_PORT")?.unwrap_or(6_379)).ok_or(
+                    "REDIS_HOST: expected the name or address of a host; a URL belongs in \
+                     REDIS_URL",
+                )?,
                 tls: wish.tls(&mut warnings)?,
                 login: Login::new(self.get("REDIS_USER"), self.get("REDIS_PASSWORD")),
                 database: self.number("REDIS_DB")?.unwrap_or(0),

@@ -131,7 +131,11 @@ async fn over_bus(
         .await
         .map_err(|_| {
             let (secs, cluster) = (DISCOVERY_TIMEOUT.as_secs(), &bus.cluster);
-            anyhow!("found no node of cluster {cluster} on the bus at {} within {secs} s; is the name of the cluster correct?", bus.bus)
+            anyhow!(
+                "found no node of cluster {cluster} on the bus at {} within {secs} s; is the name \
+                 of the cluster correct?",
+                bus.servers
+            )
         })??;
     let publisher = Rc::new(publisher);
     let app: AppId = app.id.parse().context("--app: its id")?;

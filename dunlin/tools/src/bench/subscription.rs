@@ -96,7 +96,12 @@ impl Opener<'_> {
         let seconds = SUBSCRIBE_TIMEOUT.as_secs();
         tokio::time::timeout(SUBSCRIBE_TIMEOUT, opening)
             .await
-            .map_err(|_| anyhow!("no confirmation of a subscription, or too little of its history, within {seconds} s"))?
+            .map_err(|_| {
+                anyhow!(
+                    "no confirmation of a subscription, or too little of its history, within \
+                     {seconds} s"
+                )
+            })?
     }
 
     /// Opens a WebSocket, and leaves in `unread` what has arrived after the response.
@@ -186,7 +191,10 @@ fn accepted_compression(response: &Response) -> Result<Compression, PermanentErr
     let mut parts = extension.unwrap_or_default().split(';').map(str::trim);
     if parts.next() != Some("permessage-deflate") {
         return Err(PermanentError(
-            "the server declined compression (permessage-deflate); start Dunlin with --compression, or Centrifugo with websocket.compression, or measure without --compression".into(),
+            "the server declined compression (permessage-deflate); start Dunlin with \
+             --compression, or Centrifugo with websocket.compression, or measure without \
+             --compression"
+                .into(),
         ));
     }
     Ok(if parts.any(|part| part == "server_no_context_takeover") {

@@ -134,7 +134,8 @@ impl Files {
         let [certificate, key] = self.both().map(|file| {
             read_text(file).map_err(|error| {
                 Exit::Io.because(format!(
-                    "could not read {}: {error}; `dunlin certs init` creates a certificate authority",
+                    "could not read {}: {error}; `dunlin certs init` creates a certificate \
+                     authority",
                     file.display()
                 ))
             })
@@ -193,7 +194,8 @@ fn init(dir: &Path, valid_days: u32) -> Result<(), Failure> {
         .map_err(|error| could_not_write(dir, error))?;
     let files = Files::of(dir, "ca");
     files.refuse_existing(
-        "with a new authority, new nodes could not connect to the existing ones; use another directory for another cluster",
+        "with a new authority, new nodes could not connect to the existing ones; use another \
+         directory for another cluster",
     )?;
     files.write(&certs::authority(now(), valid_days).map_err(failed)?)?;
     eprintln!(

@@ -221,7 +221,8 @@ impl AdminTarget {
     pub(super) async fn connect(&self) -> anyhow::Result<Connection> {
         self.admin.connect().await.map_err(|error| {
             anyhow!(
-                "{error:#}; is a server running there? Set its admin address with --admin or DUNLIN_ADMIN_URL"
+                "{error:#}; is a server running there? Set its admin address with --admin or \
+                 DUNLIN_ADMIN_URL"
             )
         })
     }

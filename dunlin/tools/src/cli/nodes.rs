@@ -100,11 +100,13 @@ impl Recover {
         if !self.force {
             print(&text)?;
             return Err(Exit::Usage.because(
-                "nothing was changed. If you can start a majority of these nodes again, do that instead. \
-                 If not, and none of them is running, --force lets this node decide alone. Of several survivors, \
-                 choose the one with the highest last log entry. Decisions that the other nodes made without it \
-                 are lost, shards that only they had start empty, and subscribers receive a gap. Never start one of the other nodes with \
-                 its old data directory again: they would form a second cluster with the same name"
+                "nothing was changed. If you can start a majority of these nodes again, do that \
+                 instead. If not, and none of them is running, --force lets this node decide \
+                 alone. Of several survivors, choose the one with the highest last log entry. \
+                 Decisions that the other nodes made without it are lost, shards that only they \
+                 had start empty, and subscribers receive a gap. Never start one of the other \
+                 nodes with its old data directory again: they would form a second cluster with \
+                 the same name"
                     .to_owned(),
             ));
         }
@@ -153,8 +155,8 @@ impl AdminTarget {
             }
             if left > 0 && !timeout.is_zero() {
                 return Err(Exit::Unavailable.because(format!(
-                    "node {name} is draining and still owns {left} shards. Is there another node that can take them? \
-                     `dunlin nodes list` shows the progress"
+                    "node {name} is draining and still owns {left} shards. Is there another node \
+                     that can take them? `dunlin nodes list` shows the progress"
                 )));
             }
             return Ok(format!(

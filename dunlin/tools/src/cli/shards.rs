@@ -149,8 +149,8 @@ impl AdminTarget {
         let is_there = self.waits_for(number, node, timeout)?;
         if !is_there && !timeout.is_zero() {
             return Err(Exit::Unavailable.because(format!(
-                "shard {number} is not at node {node} yet. It moves when every shard has its standby; \
-                 `dunlin shards list` shows its next owner"
+                "shard {number} is not at node {node} yet. It moves when every shard has its \
+                 standby; `dunlin shards list` shows its next owner"
             )));
         }
         if self.json {

@@ -153,7 +153,8 @@ async fn subscribe(options: &Options, target: &Target) -> Result<(), Failure> {
                     Ok(()) => {}
                     // The reader has closed the pipe, as `head` does.
                     Err(error) if error.kind() == ErrorKind::BrokenPipe => return Ok(()),
-                    Err(error) => return Err(Exit::Io.because(format!("could not write to stdout: {error}"))),
+                    Err(error) => return Err(Exit::Io.because(format!("could not write to stdout: \
+                        {error}"))),
                 }
             }
             Some(ended) = connections.join_next() => {

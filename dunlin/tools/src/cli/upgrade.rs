@@ -46,7 +46,8 @@ fn attempt(options: &Options) -> Result<(), Failure> {
     if options.finish && upgrade.is_pending() {
         if let Some(why) = &upgrade.blocked {
             return Err(Exit::Unavailable.because(format!(
-                "the upgrade cannot be finished: {why}. Start these processes with this version, or remove them"
+                "the upgrade cannot be finished: {why}. Start these processes with this version, \
+                 or remove them"
             )));
         }
         upgrade.effects.iter().for_each(note);

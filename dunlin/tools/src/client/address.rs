@@ -36,7 +36,8 @@ impl FromStr for Server {
         let text = clean(text);
         if text.contains('@') {
             return Err(
-                "the address of a server cannot contain a user or a password; give the app with --app or DUNLIN_APP"
+                "the address of a server cannot contain a user or a password; give the app with \
+                 --app or DUNLIN_APP"
                     .into(),
             );
         }

@@ -47,7 +47,8 @@ pub(super) async fn secure_for_benchmark<S: Stream>(
     // X25519 is the first choice of rustls with ring, and the only one for which it sends a key.
     match stream.get_ref().1.negotiated_key_exchange_group() {
         Some(group) if group.name() != NamedGroup::X25519 => Err(PermanentError(format!(
-            "{server} chose the key exchange {:?}, and the benchmark measures only X25519; enable it at the server",
+            "{server} chose the key exchange {:?}, and the benchmark measures only X25519; enable \
+             it at the server",
             group.name()
         ))
         .into()),

@@ -512,7 +512,10 @@ impl Ledger {
                 self.findings.stale_answers += 1;
                 let (name, client) = (&channel.name, &self.clients[state.client].name);
                 self.findings.example(|| {
-                    format!("{client}, {name}: received a gap notice ({reason}) up to {latest} after {cursor}")
+                    format!(
+                        "{client}, {name}: received a gap notice ({reason}) up to {latest} after \
+                         {cursor}"
+                    )
                 });
             }
         }

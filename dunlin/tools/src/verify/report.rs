@@ -49,7 +49,8 @@ impl Report {
         if let Some(client) = self.unreachable.first() {
             let count = self.unreachable.len();
             return Err(Exit::Unavailable.because(format!(
-                "{count} clients were disconnected at the end, such as {client}, so their messages could not be checked: {last}"
+                "{count} clients were disconnected at the end, such as {client}, so their \
+                 messages could not be checked: {last}"
             )));
         }
         if self.findings.accepted == 0 {

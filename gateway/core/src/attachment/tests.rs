@@ -741,7 +741,8 @@ proptest! {
         for step in &steps {
             match step {
                 Step::Deliver { publication, .. } => {
-                    prop_assert_eq!(publication.offset.0, expected, "in order, once, nothing left out in silence");
+                    prop_assert_eq!(publication.offset.0, expected, "in order, once, nothing left \
+                        out in silence");
                     expected += 1;
                 }
                 Step::Gap { gap, .. } => {
@@ -758,7 +759,8 @@ proptest! {
                 Step::Resumed { cursor, resumption: Resumption::Whole(given), .. } => {
                     let given: Vec<u64> = given.iter().map(|p| p.offset.0).collect();
                     let missed: Vec<u64> = (cursor.offset.0 + 1..expected).collect();
-                    prop_assert_eq!(given, missed, "exactly what it missed, up to where it goes on");
+                    prop_assert_eq!(given, missed, "exactly what it missed, up to where it goes \
+                        on");
                 }
                 Step::Resumed { resumption: Resumption::Part(_) | Resumption::Branch { .. }, .. } => prop_assert!(false, "no answer was too long"),
                 Step::Resumed { resumption: Resumption::Gap(_), .. } => prop_assert!(kept < 1_000),

@@ -262,7 +262,8 @@ mod tests {
                 closes[node] = if is_restarted { restricts } else { closes[node] };
                 let has_changed = is_closed(&tables) == restricts;
                 beat(&mut tables, second, node, closes[node], is_answered);
-                prop_assert!(!has_changed || is_closed(&tables) == restricts, "the rule has flapped");
+                prop_assert!(!has_changed || is_closed(&tables) == restricts, "the rule has \
+                    flapped");
                 prop_assert!(restricts || !closes.contains(&true) || is_closed(&tables));
             }
             (0..3).for_each(|node| beat(&mut tables, second + 1, node, closes[node], true));

@@ -99,7 +99,8 @@ impl Metrics {
             streams,
             withheld: counters(
                 "dunlin_mastodon_withheld_total",
-                "Events of public and hashtag streams that could not be filtered, so that no client received them.",
+                "Events of public and hashtag streams that could not be filtered, so that no \
+                 client received them.",
                 "reason",
                 &["database", "malformed", "overflow"],
             )?,
@@ -117,31 +118,30 @@ impl Metrics {
             )?,
             recheck_age: registrar.gauge(
                 "dunlin_mastodon_recheck_age_seconds",
-                "Time since the tokens of all open connections were checked. Below 60 while PostgreSQL answers.",
+                "Time since the tokens of all open connections were checked. Below 60 while \
+                 PostgreSQL answers.",
             )?,
             revoked: registrar.counter(
                 "dunlin_mastodon_revoked_total",
-                "Tokens whose connections were ended by a recheck, and not by a message of Mastodon.",
+                "Tokens whose connections were ended by a recheck, and not by a message of \
+                 Mastodon.",
             )?,
             reloads: registrar.counter(
                 "dunlin_mastodon_reloads_total",
                 "Clients that have lost events, and are disconnected so that they reload.",
             )?,
             pool: registrar.add(PoolGauges {
-                    pool: Arc::default(),
-                    total: IntGauge::new(
-                        "pg_pool_total_connections",
-                        "Connections to PostgreSQL.",
-                    )?,
-                    idle: IntGauge::new(
-                        "pg_pool_idle_connections",
-                        "Connections to PostgreSQL without a query.",
-                    )?,
-                },
-            )?,
+                pool: Arc::default(),
+                total: IntGauge::new("pg_pool_total_connections", "Connections to PostgreSQL.")?,
+                idle: IntGauge::new(
+                    "pg_pool_idle_connections",
+                    "Connections to PostgreSQL without a query.",
+                )?,
+            })?,
             waiting: registrar.gauge(
                 "pg_pool_waiting_queries",
-                "Queries that wait for a connection, and new clients whose tokens wait for the next query.",
+                "Queries that wait for a connection, and new clients whose tokens wait for the \
+                 next query.",
             )?,
         })
     }

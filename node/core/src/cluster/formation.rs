@@ -86,9 +86,12 @@ pub fn decide(
     }
     let Some(expect) = me.expect else {
         return Decision::Wait(match addresses.len() {
-            0 => "it has no data yet and knows no other node: use --join ADDR,… to join a cluster, or --bootstrap-expect N to found one".into(),
+            0 => "it has no data yet and knows no other node: use --join ADDR,… to join a \
+                  cluster, or --bootstrap-expect N to found one"
+                .into(),
             known => format!(
-                "none of the {known} known nodes is a member of a cluster yet, and without --bootstrap-expect this node does not found one"
+                "none of the {known} known nodes is a member of a cluster yet, and without \
+                 --bootstrap-expect this node does not found one"
             ),
         });
     };

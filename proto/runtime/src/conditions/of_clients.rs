@@ -3,9 +3,9 @@
 
 use proto::condition::{Depth, Impact, Kind};
 
-kinds! {
+kinds!(
     /// Requests fail, and the cluster is at fault.
-    REQUESTS_FAIL = Kind::plain(
+    pub const REQUESTS_FAIL: &Kind = &Kind::plain(
         "requests_fail",
         Impact::Outage,
         Depth::Symptom,
@@ -13,7 +13,7 @@ kinds! {
         "Look up the reason in docs/reference/errors.md.",
     );
     /// Another gateway has room, but clients do not get there. The subject is empty.
-    CLIENTS_STUCK = Kind::plain(
+    pub const CLIENTS_STUCK: &Kind = &Kind::plain(
         "clients_stuck",
         Impact::Risk,
         Depth::Cause,
@@ -22,7 +22,7 @@ kinds! {
     )
     .grace_s(15);
     /// Many requests exceed a limit of their app or their address.
-    REQUESTS_LIMITED = Kind::plain(
+    pub const REQUESTS_LIMITED: &Kind = &Kind::plain(
         "requests_limited",
         Impact::Risk,
         Depth::Cause,
@@ -30,7 +30,7 @@ kinds! {
         "Raise the limit, or find the caller that exceeds it.",
     );
     /// No request of one kind succeeds.
-    REQUESTS_ALL_REFUSED = Kind::plain(
+    pub const REQUESTS_ALL_REFUSED: &Kind = &Kind::plain(
         "requests_all_refused",
         Impact::Outage,
         Depth::Symptom,
@@ -38,11 +38,11 @@ kinds! {
         "`dunlin inspect errors` has the reasons. If they are about access, check the app's secrets, tokens, proxies and allowed_origins.",
     );
     /// Many requests are wrong.
-    REQUESTS_REFUSED = Kind::plain(
+    pub const REQUESTS_REFUSED: &Kind = &Kind::plain(
         "requests_refused",
         Impact::Risk,
         Depth::Cause,
         "Many requests are refused as wrong",
         "`dunlin inspect errors` says for each reason what is wrong.",
     );
-}
+);

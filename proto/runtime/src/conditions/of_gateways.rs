@@ -2,9 +2,9 @@
 
 use proto::condition::{Depth, Impact, Kind};
 
-kinds! {
+kinds!(
     /// A starting gateway has found no node with a shard map.
-    NO_SHARD_MAP = Kind::plain(
+    pub const NO_SHARD_MAP: &Kind = &Kind::plain(
         "no_shard_map",
         Impact::Outage,
         Depth::Cause,
@@ -13,7 +13,7 @@ kinds! {
     );
 
     /// A starting gateway has the shard map, and waits for its apps.
-    WAITING_FOR_APPS = Kind::plain(
+    pub const WAITING_FOR_APPS: &Kind = &Kind::plain(
         "waiting_for_apps",
         Impact::Risk,
         Depth::Symptom,
@@ -23,7 +23,7 @@ kinds! {
     .grace_s(5);
 
     /// The subject is the address of the key set. Earlier keys are still in use.
-    KEYS_STALE = Kind::plain(
+    pub const KEYS_STALE: &Kind = &Kind::plain(
         "keys_stale",
         Impact::Risk,
         Depth::Cause,
@@ -34,7 +34,7 @@ kinds! {
     .alert("DunlinKeysStale");
 
     /// The subject is the address of the key set.
-    KEYS_MISSING = Kind::plain(
+    pub const KEYS_MISSING: &Kind = &Kind::plain(
         "keys_missing",
         Impact::Outage,
         Depth::Cause,
@@ -43,27 +43,30 @@ kinds! {
     );
 
     /// The gateway has no lease on the revocations of some shards.
-    REVOCATIONS_UNKNOWN = Kind::plain(
+    pub const REVOCATIONS_UNKNOWN: &Kind = &Kind::plain(
         "standings_unknown",
         Impact::Outage,
         Depth::Symptom,
-        "A gateway cannot tell whether some users are revoked, so their clients receive nothing and their tokens get errors",
-        "Check that the gateway reaches NATS, and that all shards are served. Only apps with `revocable_for_s` are affected.",
+        "A gateway cannot tell whether some users are revoked, so their clients receive nothing \
+         and their tokens get errors",
+        "Check that the gateway reaches NATS, and that all shards are served. Only apps with \
+         `revocable_for_s` are affected.",
     )
     .grace_s(3);
 
     /// Owners answer, but the publications that the gateway has missed do not arrive.
-    CHANNELS_BEHIND = Kind::plain(
+    pub const CHANNELS_BEHIND: &Kind = &Kind::plain(
         "channels_behind",
         Impact::Outage,
         Depth::Symptom,
         "Subscribers wait for publications that their gateway has missed",
-        "Check the network between NATS and this gateway for losses and for its rate. The subscribers get the publications later, or a gap.",
+        "Check the network between NATS and this gateway for losses and for its rate. The \
+         subscribers get the publications later, or a gap.",
     )
     .grace_s(1);
 
     /// It lasts for an hour.
-    REVOCATIONS_LOST = Kind::plain(
+    pub const REVOCATIONS_LOST: &Kind = &Kind::plain(
         "standings_lost",
         Impact::Risk,
         Depth::Cause,
@@ -72,7 +75,7 @@ kinds! {
     );
 
     /// It lasts for an hour after the gateway has started again.
-    NODES_REPLACED = Kind::plain(
+    pub const NODES_REPLACED: &Kind = &Kind::plain(
         "nodes_replaced",
         Impact::Risk,
         Depth::Cause,
@@ -81,7 +84,7 @@ kinds! {
     );
 
     /// The subject is the app and the name of the proxy.
-    BACKEND_FAILS = Kind::quoting(
+    pub const BACKEND_FAILS: &Kind = &Kind::quoting(
         "backend_fails",
         Impact::Risk,
         Depth::Cause,
@@ -90,17 +93,18 @@ kinds! {
     );
 
     /// The subject is the id of their cluster.
-    FOREIGN_NODES = Kind::plain(
+    pub const FOREIGN_NODES: &Kind = &Kind::plain(
         "foreign_nodes",
         Impact::Risk,
         Depth::Cause,
         "A gateway receives messages from nodes that do not belong to its cluster",
-        "If the nodes were founded again, the gateway starts again within a minute. Otherwise give one of the clusters another name.",
+        "If the nodes were founded again, the gateway starts again within a minute. Otherwise \
+         give one of the clusters another name.",
     )
     .alert("DunlinClusterNameTaken");
 
     /// Accepting fails again and again.
-    ACCEPT_FAILS = Kind::plain(
+    pub const ACCEPT_FAILS: &Kind = &Kind::plain(
         "accept_fails",
         Impact::Outage,
         Depth::Cause,
@@ -111,7 +115,7 @@ kinds! {
     .grace_s(3);
 
     /// Clients have filled the budget of a gateway lately.
-    BUDGET_EXCEEDED = Kind::plain(
+    pub const BUDGET_EXCEEDED: &Kind = &Kind::plain(
         "gateway_memory_full",
         Impact::Risk,
         Depth::Cause,
@@ -120,7 +124,7 @@ kinds! {
     );
 
     /// A channel has more than 10,000 members, and its app states no `listed_max`.
-    LIST_EXCEEDED = Kind::plain(
+    pub const LIST_EXCEEDED: &Kind = &Kind::plain(
         "member_list_exceeded",
         Impact::Risk,
         Depth::Cause,
@@ -129,7 +133,7 @@ kinds! {
     );
 
     /// The limit allows fewer clients than `connections_max`.
-    FEW_OPEN_FILES = Kind::plain(
+    pub const FEW_OPEN_FILES: &Kind = &Kind::plain(
         "few_open_files",
         Impact::Risk,
         Depth::Cause,
@@ -138,7 +142,7 @@ kinds! {
     );
 
     /// The kernel allows less than `send_buffer_bytes`.
-    SEND_BUFFER_CUT = Kind::plain(
+    pub const SEND_BUFFER_CUT: &Kind = &Kind::plain(
         "send_buffer_cut",
         Impact::Risk,
         Depth::Cause,
@@ -147,7 +151,7 @@ kinds! {
     );
 
     /// It has expired, or is not valid yet. The subject is the file.
-    CLIENT_PORT_CERTIFICATE_INVALID = Kind::plain(
+    pub const CLIENT_PORT_CERTIFICATE_INVALID: &Kind = &Kind::plain(
         "client_port_certificate_invalid",
         Impact::Outage,
         Depth::Cause,
@@ -157,7 +161,7 @@ kinds! {
     .alert("DunlinCertificateExpires");
 
     /// The files have changed since the start.
-    CLIENT_PORT_CERTIFICATE_REJECTED = Kind::plain(
+    pub const CLIENT_PORT_CERTIFICATE_REJECTED: &Kind = &Kind::plain(
         "client_port_certificate_rejected",
         Impact::Risk,
         Depth::Cause,
@@ -167,7 +171,7 @@ kinds! {
     .alert("DunlinCertificateRejected");
 
     /// No order has failed yet. The grace is the usual time of an order.
-    ACME_CERTIFICATE_PENDING = Kind::plain(
+    pub const ACME_CERTIFICATE_PENDING: &Kind = &Kind::plain(
         "acme_certificate_pending",
         Impact::Outage,
         Depth::Cause,
@@ -177,7 +181,7 @@ kinds! {
     .grace_s(15);
 
     /// The order has failed, and a domain has no valid certificate.
-    ACME_CERTIFICATE_MISSING = Kind::plain(
+    pub const ACME_CERTIFICATE_MISSING: &Kind = &Kind::plain(
         "acme_certificate_missing",
         Impact::Outage,
         Depth::Cause,
@@ -186,7 +190,7 @@ kinds! {
     );
 
     /// The order has failed, but the previous certificate is still valid.
-    ACME_RENEWAL_FAILS = Kind::plain(
+    pub const ACME_RENEWAL_FAILS: &Kind = &Kind::plain(
         "acme_renewal_fails",
         Impact::Risk,
         Depth::Cause,
@@ -195,7 +199,7 @@ kinds! {
     );
 
     /// It is used from memory. The subject is the file.
-    ACME_FILE_NOT_STORED = Kind::plain(
+    pub const ACME_FILE_NOT_STORED: &Kind = &Kind::plain(
         "acme_file_not_stored",
         Impact::Risk,
         Depth::Cause,
@@ -204,7 +208,7 @@ kinds! {
     );
 
     /// No source has an app.
-    NO_APPS = Kind::plain(
+    pub const NO_APPS: &Kind = &Kind::plain(
         "no_apps",
         Impact::Risk,
         Depth::Cause,
@@ -213,7 +217,7 @@ kinds! {
     );
 
     /// An app of a source is not served. The subject is the app.
-    APP_IGNORED = Kind::quoting(
+    pub const APP_IGNORED: &Kind = &Kind::quoting(
         "app_ignored",
         Impact::Outage,
         Depth::Cause,
@@ -222,7 +226,7 @@ kinds! {
     );
 
     /// An app has become invalid at its source. The subject is the app.
-    APP_OUTDATED = Kind::quoting(
+    pub const APP_OUTDATED: &Kind = &Kind::quoting(
         "app_outdated",
         Impact::Risk,
         Depth::Cause,
@@ -231,17 +235,18 @@ kinds! {
     );
 
     /// At the leader. The subject is the app, or empty for the namespaces in the gateways' files.
-    APPS_DIFFER = Kind::plain(
+    pub const APPS_DIFFER: &Kind = &Kind::plain(
         "apps_differ",
         Impact::PossibleLoss,
         Depth::Cause,
         "Gateways have different settings",
-        "Give all gateways the same apps and namespaces; compare the output of `dunlin config gateway`.",
+        "Give all gateways the same apps and namespaces; compare the output of `dunlin config \
+         gateway`.",
     )
     .grace_s(25);
 
     /// The subject is the app.
-    BARE_PATHS_CONTESTED = Kind::plain(
+    pub const BARE_PATHS_CONTESTED: &Kind = &Kind::plain(
         "bare_paths_contested",
         Impact::Risk,
         Depth::Cause,
@@ -250,7 +255,7 @@ kinds! {
     );
 
     /// The requests keep coming. The subject is the app, if the request names one.
-    PATH_NOT_SERVED = Kind::plain(
+    pub const PATH_NOT_SERVED: &Kind = &Kind::plain(
         "path_not_served",
         Impact::Risk,
         Depth::Cause,
@@ -260,7 +265,7 @@ kinds! {
     .grace_s(25);
 
     /// An earlier source has the same id or key. The subject is the app.
-    APP_OVERRIDDEN = Kind::plain(
+    pub const APP_OVERRIDDEN: &Kind = &Kind::plain(
         "app_overridden",
         Impact::Risk,
         Depth::Cause,
@@ -269,7 +274,7 @@ kinds! {
     );
 
     /// The subject is the app.
-    APP_WEBHOOK_INVALID = Kind::quoting(
+    pub const APP_WEBHOOK_INVALID: &Kind = &Kind::quoting(
         "app_webhook_invalid",
         Impact::PossibleLoss,
         Depth::Cause,
@@ -278,7 +283,7 @@ kinds! {
     );
 
     /// The table has not been read since the start. The subject is the database.
-    APPS_TABLE_NEVER_READ = Kind::plain(
+    pub const APPS_TABLE_NEVER_READ: &Kind = &Kind::plain(
         "apps_table_never_read",
         Impact::Outage,
         Depth::Cause,
@@ -287,7 +292,7 @@ kinds! {
     );
 
     /// The table was read before. The subject is the database.
-    APPS_TABLE_AWAY = Kind::plain(
+    pub const APPS_TABLE_AWAY: &Kind = &Kind::plain(
         "apps_table_away",
         Impact::Risk,
         Depth::Cause,
@@ -296,7 +301,7 @@ kinds! {
     );
 
     /// A gateway serves apps whose webhooks the cluster has not stored.
-    WEBHOOKS_NOT_IN_FORCE = Kind::plain(
+    pub const WEBHOOKS_NOT_IN_FORCE: &Kind = &Kind::plain(
         "webhooks_not_in_force",
         Impact::PossibleLoss,
         Depth::Symptom,
@@ -306,7 +311,7 @@ kinds! {
     .grace_s(3);
 
     /// At the leader: the catalog has no room for what a gateway declares.
-    WEBHOOKS_NOT_STORED = Kind::plain(
+    pub const WEBHOOKS_NOT_STORED: &Kind = &Kind::plain(
         "webhooks_not_stored",
         Impact::Risk,
         Depth::Cause,
@@ -315,21 +320,22 @@ kinds! {
     );
 
     /// The last query to Mastodon's database has failed. The subject is the database.
-    POSTGRES_FAILS = Kind::plain(
+    pub const POSTGRES_FAILS: &Kind = &Kind::plain(
         "postgres_fails",
         Impact::Outage,
         Depth::Cause,
         "Queries to PostgreSQL fail",
-        "Check the database; until it answers, new clients get 500 and public statuses are withheld.",
+        "Check the database; until it answers, new clients get 500 and public statuses are \
+         withheld.",
     )
     .alert("DunlinPostgresFails");
 
     /// A revocation that was not announced goes unnoticed.
-    TOKENS_UNCHECKED = Kind::plain(
+    pub const TOKENS_UNCHECKED: &Kind = &Kind::plain(
         "tokens_unchecked",
         Impact::Risk,
         Depth::Cause,
         "The tokens of Mastodon's open connections cannot be checked",
         "Check that PostgreSQL answers, and that no table is locked.",
     );
-}
+);

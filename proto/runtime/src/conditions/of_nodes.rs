@@ -2,9 +2,9 @@
 
 use proto::condition::{Depth, Impact, Kind};
 
-kinds! {
+kinds!(
     /// The log of durable channels cannot be written. The subject is its folder.
-    LOG_UNWRITABLE = Kind::plain(
+    pub const LOG_UNWRITABLE: &Kind = &Kind::plain(
         "log_unwritable",
         Impact::Outage,
         Depth::Cause,
@@ -13,7 +13,7 @@ kinds! {
     )
     .alert("DunlinLogFull");
     /// The writer of the log of durable channels does not return. The subject is its folder.
-    LOG_HANGS = Kind::plain(
+    pub const LOG_HANGS: &Kind = &Kind::plain(
         "log_hangs",
         Impact::Outage,
         Depth::Cause,
@@ -21,7 +21,7 @@ kinds! {
         "Check the disk. In a cluster, stop the node if the disk does not recover.",
     );
     /// A log for which nothing waits is not written. The subject is its folder.
-    LOG_INCOMPLETE = Kind::plain(
+    pub const LOG_INCOMPLETE: &Kind = &Kind::plain(
         "log_incomplete",
         Impact::Risk,
         Depth::Cause,
@@ -30,7 +30,7 @@ kinds! {
     )
     .grace_s(10);
     /// The log had lost synced data when the process started, in the last hour. The subject is its folder.
-    LOG_TRUNCATED = Kind::plain(
+    pub const LOG_TRUNCATED: &Kind = &Kind::plain(
         "log_truncated",
         Impact::PossibleLoss,
         Depth::Cause,
@@ -38,7 +38,7 @@ kinds! {
         "Check the disk, unless the log was removed on purpose. What no standby had is gone.",
     );
     /// A compaction has failed. The subject is the folder of the log.
-    LOG_NOT_COMPACTED = Kind::plain(
+    pub const LOG_NOT_COMPACTED: &Kind = &Kind::plain(
         "log_not_compacted",
         Impact::Risk,
         Depth::Cause,
@@ -46,7 +46,7 @@ kinds! {
         "Check the free space and the permissions of the folder.",
     );
     /// The subject is the file.
-    DATA_FILE_UNWRITABLE = Kind::plain(
+    pub const DATA_FILE_UNWRITABLE: &Kind = &Kind::plain(
         "data_file_unwritable",
         Impact::Risk,
         Depth::Cause,
@@ -54,7 +54,7 @@ kinds! {
         "Check the free space and the permissions of the directory.",
     );
     /// Files are not where the next start looks for them. The subject is the data directory.
-    DATA_MISSING = Kind::plain(
+    pub const DATA_MISSING: &Kind = &Kind::plain(
         "data_missing",
         Impact::PossibleLoss,
         Depth::Cause,
@@ -62,7 +62,7 @@ kinds! {
         "If the files were moved, move them back. Otherwise empty the directory and restart: a node gets its shards from the other nodes, and a single server begins without history.",
     );
     /// A write of Raft does not return. The subject is the data directory.
-    DISK_HANGS = Kind::plain(
+    pub const DISK_HANGS: &Kind = &Kind::plain(
         "disk_hangs",
         Impact::Risk,
         Depth::Cause,
@@ -70,7 +70,7 @@ kinds! {
         "Check the disk, and stop the node if it does not recover.",
     );
     /// The cluster has agreed that the disk is stalled. The subject is the data directory.
-    DISK_STALLED = Kind::plain(
+    pub const DISK_STALLED: &Kind = &Kind::plain(
         "disk_stalled",
         Impact::Risk,
         Depth::Cause,
@@ -78,7 +78,7 @@ kinds! {
         "Free space on the disk, or find out what else writes to it.",
     );
     /// The cluster has agreed that a node is stalled, and its disk is not the cause. The subject is the node.
-    NODE_STALLED = Kind::plain(
+    pub const NODE_STALLED: &Kind = &Kind::plain(
         "node_stalled",
         Impact::Risk,
         Depth::Cause,
@@ -86,7 +86,7 @@ kinds! {
         "Check its CPU, and the network between it and the other nodes.",
     );
     /// The subject is the node.
-    NODE_KEEPS_FAILING = Kind::plain(
+    pub const NODE_KEEPS_FAILING: &Kind = &Kind::plain(
         "node_keeps_failing",
         Impact::Risk,
         Depth::Cause,
@@ -94,7 +94,7 @@ kinds! {
         "Find the cause in its log or that of its supervisor; if it keeps running, check its network.",
     );
     /// A single server has started without a checkpoint, in the last ten minutes.
-    SERVER_CRASHED = Kind::plain(
+    pub const SERVER_CRASHED: &Kind = &Kind::plain(
         "server_crashed",
         Impact::Risk,
         Depth::Cause,
@@ -102,7 +102,7 @@ kinds! {
         "Find the cause in its log, or that of its supervisor.",
     );
     /// Acks arrive, but too late. The subject is the standby.
-    STANDBY_SLOW = Kind::plain(
+    pub const STANDBY_SLOW: &Kind = &Kind::plain(
         "standby_slow",
         Impact::Risk,
         Depth::Symptom,
@@ -111,7 +111,7 @@ kinds! {
     )
     .grace_s(3);
     /// Records wait for so long that owners refuse publishes. The subject is the standby.
-    STANDBY_OVERLOADED = Kind::plain(
+    pub const STANDBY_OVERLOADED: &Kind = &Kind::plain(
         "standby_overloaded",
         Impact::Outage,
         Depth::Cause,
@@ -119,7 +119,7 @@ kinds! {
         "Publish less, add nodes or CPU, or check the bandwidth between the nodes.",
     );
     /// A process without a data directory has durable namespaces.
-    DURABILITY_IGNORED = Kind::plain(
+    pub const DURABILITY_IGNORED: &Kind = &Kind::plain(
         "durability_ignored",
         Impact::Risk,
         Depth::Cause,
@@ -128,7 +128,7 @@ kinds! {
     );
 
     /// State that cannot be evicted fills the memory budget.
-    MEMORY_FULL = Kind::plain(
+    pub const MEMORY_FULL: &Kind = &Kind::plain(
         "memory_full",
         Impact::Outage,
         Depth::Cause,
@@ -137,7 +137,7 @@ kinds! {
     )
     .alert("DunlinMemoryFull");
     /// What clients create has used up its share of the budget.
-    MEMORY_FULL_FOR_CLIENTS = Kind::plain(
+    pub const MEMORY_FULL_FOR_CLIENTS: &Kind = &Kind::plain(
         "memory_full_for_clients",
         Impact::Outage,
         Depth::Cause,
@@ -145,7 +145,7 @@ kinds! {
         "`dunlin inspect largest` lists the connections with the most channels. End them, or raise --memory-budget. Channels to which clients have published stay for history_age_s. Backends still publish.",
     );
     /// Idempotency keys have used up what the budget has left for them.
-    MEMORY_FULL_FOR_KEYS = Kind::plain(
+    pub const MEMORY_FULL_FOR_KEYS: &Kind = &Kind::plain(
         "memory_full_for_keys",
         Impact::Outage,
         Depth::Cause,
@@ -153,7 +153,7 @@ kinds! {
         "Raise --memory-budget or add nodes. A broadcast has a key for each of its channels. Publishes without a key still work.",
     );
     /// History that is durable by default was evicted lately.
-    DURABLE_EVICTING = Kind::plain(
+    pub const DURABLE_EVICTING: &Kind = &Kind::plain(
         "durable_history_evicting",
         Impact::PossibleLoss,
         Depth::Cause,
@@ -161,7 +161,7 @@ kinds! {
         "Raise --memory-budget or add nodes, or keep less history. Namespaces with ack = \"disk\" keep theirs, and refuse publishes instead.",
     );
     /// History was evicted lately.
-    MEMORY_EVICTING = Kind::plain(
+    pub const MEMORY_EVICTING: &Kind = &Kind::plain(
         "memory_evicting",
         Impact::PossibleLoss,
         Depth::Cause,
@@ -171,7 +171,7 @@ kinds! {
     .alert("DunlinMemoryEvicting");
 
     /// Most nodes cannot use the bus. Every node raises it.
-    BUS_DOWN = Kind::plain(
+    pub const BUS_DOWN: &Kind = &Kind::plain(
         "nats_down",
         Impact::Outage,
         Depth::Root,
@@ -181,7 +181,7 @@ kinds! {
     .alert("DunlinBusDown")
     .grace_s(2);
     /// The subject is the node. Every node raises it.
-    NODE_OFF_BUS = Kind::plain(
+    pub const NODE_OFF_BUS: &Kind = &Kind::plain(
         "node_off_bus",
         Impact::Risk,
         Depth::Cause,
@@ -190,7 +190,7 @@ kinds! {
     )
     .grace_s(3);
     /// The subject is the zone or the machine. Every node raises it.
-    VOTERS_CONCENTRATED = Kind::plain(
+    pub const VOTERS_CONCENTRATED: &Kind = &Kind::plain(
         "voters_concentrated",
         Impact::Risk,
         Depth::Cause,
@@ -199,7 +199,7 @@ kinds! {
     )
     .grace_s(5);
     /// Every node raises it. A cluster that grows has two nodes for a while.
-    TWO_NODES = Kind::plain(
+    pub const TWO_NODES: &Kind = &Kind::plain(
         "two_nodes",
         Impact::Risk,
         Depth::Cause,
@@ -208,7 +208,7 @@ kinds! {
     )
     .grace_s(600);
     /// This node has lost its leader. The other nodes may have one. An election fits into the grace.
-    LEADER_UNKNOWN = Kind::plain(
+    pub const LEADER_UNKNOWN: &Kind = &Kind::plain(
         "leader_unknown",
         Impact::Risk,
         Depth::Symptom,
@@ -218,7 +218,7 @@ kinds! {
     .grace_s(5)
     .alert("DunlinNotReady");
     /// The start of this node does not end.
-    NODE_NOT_REGISTERED = Kind::plain(
+    pub const NODE_NOT_REGISTERED: &Kind = &Kind::plain(
         "node_not_registered",
         Impact::Risk,
         Depth::Cause,
@@ -228,7 +228,7 @@ kinds! {
     .alert("DunlinNotReady")
     .grace_s(120);
     /// It lasts for an hour, and needs a revocable app or an earlier revocation.
-    REVOCATIONS_AT_RISK = Kind::plain(
+    pub const REVOCATIONS_AT_RISK: &Kind = &Kind::plain(
         "standings_may_be_lost",
         Impact::Risk,
         Depth::Cause,
@@ -236,7 +236,7 @@ kinds! {
         "Repeat the revocations and blocks that are still needed.",
     );
     /// Connections between nodes are rejected again and again. The subject is the other address.
-    PEER_REJECTED = Kind::plain(
+    pub const PEER_REJECTED: &Kind = &Kind::plain(
         "peer_rejected",
         Impact::Risk,
         Depth::Cause,
@@ -245,16 +245,17 @@ kinds! {
     )
     .grace_s(30);
     /// Beats of another cluster arrive.
-    STRANGERS = Kind::plain(
+    pub const STRANGERS: &Kind = &Kind::plain(
         "strangers_at_node",
         Impact::Risk,
         Depth::Cause,
         "Two clusters have the same name on one NATS",
-        "If the nodes were founded again, this ends within a minute. Otherwise set another `cluster` name for one of them.",
+        "If the nodes were founded again, this ends within a minute. Otherwise set another \
+         `cluster` name for one of them.",
     )
     .alert("DunlinClusterNameTaken");
     /// They also differ while a new configuration is rolled out.
-    NAMESPACES_DIFFER = Kind::plain(
+    pub const NAMESPACES_DIFFER: &Kind = &Kind::plain(
         "namespaces_differ",
         Impact::Risk,
         Depth::Cause,
@@ -264,7 +265,7 @@ kinds! {
     .alert("DunlinNamespacesDiffer")
     .grace_s(900);
     /// A node that could be a standby does not become one.
-    STANDBY_LATE = Kind::plain(
+    pub const STANDBY_LATE: &Kind = &Kind::plain(
         "standby_late",
         Impact::Risk,
         Depth::Symptom,
@@ -275,7 +276,7 @@ kinds! {
     .grace_s(20);
     /// The subject is what they wait for. It is no outage by itself, because a node that is cut off
     /// does not learn that others serve its shards.
-    REQUESTS_BLOCKED = Kind::plain(
+    pub const REQUESTS_BLOCKED: &Kind = &Kind::plain(
         "requests_blocked",
         Impact::Risk,
         Depth::Symptom,
@@ -283,7 +284,7 @@ kinds! {
         "`dunlin inspect nodes` shows which nodes are down or stalled.",
     );
     /// The subject is the directory of the certificates.
-    NODE_CERTIFICATE_EXPIRES = Kind::plain(
+    pub const NODE_CERTIFICATE_EXPIRES: &Kind = &Kind::plain(
         "node_certificate_expires",
         Impact::Risk,
         Depth::Cause,
@@ -292,7 +293,7 @@ kinds! {
     )
     .alert("DunlinCertificateExpires");
     /// The subject is the directory of the certificates.
-    NODE_CERTIFICATE_REJECTED = Kind::plain(
+    pub const NODE_CERTIFICATE_REJECTED: &Kind = &Kind::plain(
         "node_certificate_rejected",
         Impact::Risk,
         Depth::Cause,
@@ -301,7 +302,7 @@ kinds! {
     )
     .alert("DunlinCertificateRejected");
     /// The grace leaves a day for the upgrade and for the way back.
-    UPGRADE_PENDING = Kind::plain(
+    pub const UPGRADE_PENDING: &Kind = &Kind::plain(
         "upgrade_pending",
         Impact::Risk,
         Depth::Cause,
@@ -311,7 +312,7 @@ kinds! {
     .grace_s(86_400);
 
     /// Jobs wait for an endpoint that fails or is slow. The subject is the endpoint with its app.
-    WEBHOOK_FAILS = Kind::plain(
+    pub const WEBHOOK_FAILS: &Kind = &Kind::plain(
         "webhook_fails",
         Impact::Risk,
         Depth::Cause,
@@ -320,7 +321,7 @@ kinds! {
     )
     .alert("DunlinWebhooksLate");
     /// Jobs were given up, and wait for an operator. The subject is the endpoint with its app.
-    JOBS_FAILED = Kind::plain(
+    pub const JOBS_FAILED: &Kind = &Kind::plain(
         "webhook_jobs_failed",
         Impact::Loss,
         Depth::Cause,
@@ -329,7 +330,7 @@ kinds! {
     )
     .alert("DunlinWebhooksGivenUp");
     /// A queue has overflowed lately. The subject is the endpoint with its app.
-    JOBS_DROPPED = Kind::plain(
+    pub const JOBS_DROPPED: &Kind = &Kind::plain(
         "webhook_jobs_dropped",
         Impact::Loss,
         Depth::Cause,
@@ -339,7 +340,7 @@ kinds! {
     .alert("DunlinWebhooksGivenUp");
 
     /// Gateways follow channels of Mastodon at a node without Redis.
-    REDIS_NOT_CONFIGURED = Kind::plain(
+    pub const REDIS_NOT_CONFIGURED: &Kind = &Kind::plain(
         "redis_not_configured",
         Impact::Outage,
         Depth::Cause,
@@ -347,7 +348,7 @@ kinds! {
         "Start the node with --mastodon.",
     );
     /// The subject is the address of Redis.
-    REDIS_DOWN = Kind::plain(
+    pub const REDIS_DOWN: &Kind = &Kind::plain(
         "redis_down",
         Impact::Outage,
         Depth::Cause,
@@ -356,7 +357,7 @@ kinds! {
     )
     .alert("DunlinRedisDown");
     /// Like [`REDIS_DOWN`], at a node that no client needs now.
-    REDIS_DOWN_WITHOUT_SHARDS = Kind::plain(
+    pub const REDIS_DOWN_WITHOUT_SHARDS: &Kind = &Kind::plain(
         "redis_down_without_shards",
         Impact::Risk,
         Depth::Cause,
@@ -365,7 +366,7 @@ kinds! {
     )
     .alert("DunlinRedisDown");
     /// The connection is open, and Redis does not answer.
-    REDIS_STALLED = Kind::plain(
+    pub const REDIS_STALLED: &Kind = &Kind::plain(
         "redis_stalled",
         Impact::Outage,
         Depth::Cause,
@@ -374,7 +375,7 @@ kinds! {
     )
     .alert("DunlinRedisDown");
     /// The subject is the sentinel.
-    SENTINEL_FAILS = Kind::plain(
+    pub const SENTINEL_FAILS: &Kind = &Kind::plain(
         "redis_sentinel_fails",
         Impact::Risk,
         Depth::Cause,
@@ -383,7 +384,7 @@ kinds! {
     )
     .grace_s(3);
     /// The subject is the server, or empty for what the variables alone show.
-    REDIS_SETTINGS = Kind::plain(
+    pub const REDIS_SETTINGS: &Kind = &Kind::plain(
         "redis_settings",
         Impact::Risk,
         Depth::Cause,
@@ -391,7 +392,7 @@ kinds! {
         "Correct the variables REDIS_*, and restart.",
     );
     /// Messages of Redis were not published lately. The subject is the reason.
-    EVENTS_DROPPED = Kind::quoting(
+    pub const EVENTS_DROPPED: &Kind = &Kind::quoting(
         "mastodon_events_dropped",
         Impact::Loss,
         Depth::Cause,
@@ -399,11 +400,11 @@ kinds! {
         "For `overflow`, raise --memory-budget or add nodes; otherwise the log names the channel.",
     );
     /// Nothing shows whether Mastodon has published meanwhile. The subject is the reason.
-    EVENTS_MISSED = Kind::plain(
+    pub const EVENTS_MISSED: &Kind = &Kind::plain(
         "mastodon_events_missed",
         Impact::PossibleLoss,
         Depth::Cause,
         "Events of Mastodon may be lost",
         "If this repeats, read the log of Redis and the events of the cluster.",
     );
-}
+);

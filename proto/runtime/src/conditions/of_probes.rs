@@ -2,9 +2,9 @@
 
 use proto::condition::{Depth, Impact, Kind};
 
-kinds! {
+kinds!(
     /// The probes of a gateway to an owner keep failing. The subject is the node.
-    PROBES_FAIL = Kind::plain(
+    pub const PROBES_FAIL: &Kind = &Kind::plain(
         "probes_fail",
         Impact::Outage,
         Depth::Symptom,
@@ -12,7 +12,7 @@ kinds! {
         "Check that the node runs, that it and the gateway reach NATS, and that its disk works.",
     );
     /// The probes to an owner take much longer than those to another one. The subject is the node.
-    PROBES_SLOW = Kind::plain(
+    pub const PROBES_SLOW: &Kind = &Kind::plain(
         "probes_slow",
         Impact::Risk,
         Depth::Cause,
@@ -20,4 +20,4 @@ kinds! {
         "Check its way to NATS, its CPU and its disk.",
     )
     .grace_s(5);
-}
+);

@@ -2,19 +2,20 @@
 
 use proto::condition::{Depth, Impact, Kind};
 
-kinds! {
+kinds!(
     /// The subject is the key and its entry.
-    NAMESPACE_IGNORED = Kind::plain(
+    pub const NAMESPACE_IGNORED: &Kind = &Kind::plain(
         "namespace_ignored",
         Impact::Risk,
         Depth::Cause,
         "Settings in [[namespaces]] have no effect",
-        "Do what the cause says. The nodes' file needs every entry, with narrow patterns before wide ones.",
+        "Do what the cause says. The nodes' file needs every entry, with narrow patterns before \
+         wide ones.",
     )
     .grace_s(5);
 
     /// No server of the bus can be used. A restart of one server fits into the grace.
-    BUS_AWAY = Kind::plain(
+    pub const BUS_AWAY: &Kind = &Kind::plain(
         "bus_away",
         Impact::Outage,
         Depth::Cause,
@@ -25,7 +26,7 @@ kinds! {
     .grace_s(2);
 
     /// The subject is the action with its subject on the bus.
-    BUS_PERMISSION_REFUSED = Kind::plain(
+    pub const BUS_PERMISSION_REFUSED: &Kind = &Kind::plain(
         "bus_permission_refused",
         Impact::Outage,
         Depth::Cause,
@@ -35,7 +36,7 @@ kinds! {
     .alert("DunlinBusPermission");
 
     /// Clients are served without it. The subject is the action with its subject on the bus.
-    BUS_PERMISSION_MISSING = Kind::plain(
+    pub const BUS_PERMISSION_MISSING: &Kind = &Kind::plain(
         "bus_permission_missing",
         Impact::Risk,
         Depth::Cause,
@@ -45,7 +46,7 @@ kinds! {
     .alert("DunlinBusPermission");
 
     /// The server would refuse the largest messages.
-    BUS_PAYLOAD_SMALL = Kind::plain(
+    pub const BUS_PAYLOAD_SMALL: &Kind = &Kind::plain(
         "bus_payload_small",
         Impact::Risk,
         Depth::Cause,
@@ -54,7 +55,7 @@ kinds! {
     );
 
     /// Messages are dropped again and again.
-    BUS_OVERRUN = Kind::plain(
+    pub const BUS_OVERRUN: &Kind = &Kind::plain(
         "bus_overrun",
         Impact::Risk,
         Depth::Cause,
@@ -65,7 +66,7 @@ kinds! {
     .grace_s(15);
 
     /// New work waits for a thread again and again, as [`lag`](crate::lag) measures it.
-    RUNTIME_LAG = Kind::plain(
+    pub const RUNTIME_LAG: &Kind = &Kind::plain(
         "runtime_lag",
         Impact::Risk,
         Depth::Cause,
@@ -76,7 +77,7 @@ kinds! {
     .grace_s(5);
 
     /// The process has switched to another server lately. It cannot see the repair of the route.
-    BUS_SPLIT = Kind::plain(
+    pub const BUS_SPLIT: &Kind = &Kind::plain(
         "bus_split",
         Impact::Risk,
         Depth::Cause,
@@ -85,17 +86,18 @@ kinds! {
     );
 
     /// The subject is the node. A failover fits into the grace.
-    BEATS_MISSING = Kind::plain(
+    pub const BEATS_MISSING: &Kind = &Kind::plain(
         "beats_missing",
         Impact::Risk,
         Depth::Symptom,
         "The beats of nodes do not arrive",
-        "If these nodes run, check the routes between the NATS servers, and list all servers in the setting `bus`.",
+        "If these nodes run, check the routes between the NATS servers, and list all servers in \
+         the setting `bus`.",
     )
     .grace_s(8);
 
     /// Clients are served meanwhile.
-    OUTPUT_STALLED = Kind::plain(
+    pub const OUTPUT_STALLED: &Kind = &Kind::plain(
         "output_stalled",
         Impact::Risk,
         Depth::Cause,
@@ -104,7 +106,7 @@ kinds! {
     );
 
     /// The subject is the file.
-    CERTIFICATE_EXPIRES_SOON = Kind::plain(
+    pub const CERTIFICATE_EXPIRES_SOON: &Kind = &Kind::plain(
         "certificate_expires_soon",
         Impact::Risk,
         Depth::Cause,
@@ -114,7 +116,7 @@ kinds! {
     .alert("DunlinCertificateExpires");
 
     /// Authorities, a client certificate or credentials. The subject is the file.
-    OUTGOING_FILE_REJECTED = Kind::plain(
+    pub const OUTGOING_FILE_REJECTED: &Kind = &Kind::plain(
         "outgoing_file_rejected",
         Impact::Risk,
         Depth::Cause,
@@ -123,7 +125,7 @@ kinds! {
     );
 
     /// The file has changed since the start.
-    CONFIG_REJECTED = Kind::quoting(
+    pub const CONFIG_REJECTED: &Kind = &Kind::quoting(
         "config_rejected",
         Impact::Risk,
         Depth::Cause,
@@ -133,7 +135,7 @@ kinds! {
     .alert("DunlinConfigRejected");
 
     /// The file has changed in settings that are read only at the start.
-    RESTART_NEEDED = Kind::plain(
+    pub const RESTART_NEEDED: &Kind = &Kind::plain(
         "restart_needed",
         Impact::Risk,
         Depth::Cause,
@@ -142,7 +144,7 @@ kinds! {
     );
 
     /// The file has changed since the start.
-    TOKEN_FILE_REJECTED = Kind::quoting(
+    pub const TOKEN_FILE_REJECTED: &Kind = &Kind::quoting(
         "token_file_rejected",
         Impact::Risk,
         Depth::Cause,
@@ -151,7 +153,7 @@ kinds! {
     );
 
     /// The subject is the file.
-    FILE_NOT_PRIVATE = Kind::plain(
+    pub const FILE_NOT_PRIVATE: &Kind = &Kind::plain(
         "file_not_private",
         Impact::Risk,
         Depth::Cause,
@@ -160,7 +162,7 @@ kinds! {
     );
 
     /// The history of events cannot be written to the data directory.
-    EVENTS_NOT_STORED = Kind::plain(
+    pub const EVENTS_NOT_STORED: &Kind = &Kind::plain(
         "events_not_stored",
         Impact::Risk,
         Depth::Cause,
@@ -169,7 +171,7 @@ kinds! {
     );
 
     /// The kernel may kill the process before its node evicts anything.
-    MEMORY_BUDGET_TOO_HIGH = Kind::plain(
+    pub const MEMORY_BUDGET_TOO_HIGH: &Kind = &Kind::plain(
         "memory_budget_too_high",
         Impact::Risk,
         Depth::Cause,
@@ -178,7 +180,7 @@ kinds! {
     );
 
     /// The budget and the limits of a process are derived once, at its start.
-    MEMORY_LIMIT_LOWERED = Kind::plain(
+    pub const MEMORY_LIMIT_LOWERED: &Kind = &Kind::plain(
         "memory_limit_lowered",
         Impact::Risk,
         Depth::Cause,
@@ -187,7 +189,7 @@ kinds! {
     );
 
     /// The resident memory of the process is near the limit of its cgroup or machine.
-    MEMORY_NEAR_LIMIT = Kind::plain(
+    pub const MEMORY_NEAR_LIMIT: &Kind = &Kind::plain(
         "memory_near_limit",
         Impact::Risk,
         Depth::Cause,
@@ -195,4 +197,4 @@ kinds! {
         "Raise the limit, or add processes, before the kernel kills this one.",
     )
     .grace_s(10);
-}
+);

@@ -113,7 +113,10 @@ fn server_certificate(said: &str, access: Access) -> String {
         }
         Some(text) => text,
         // The library has verified it; `trusting` says when.
-        None => "TLS fails, because the server's certificate is not signed by an authority in the file bus_ca, is for other names, or has expired: examine it with `openssl verify -CAfile`".to_owned(),
+        None => "TLS fails, because the server's certificate is not signed by an authority in the \
+                 file bus_ca, is for other names, or has expired: examine it with `openssl verify \
+                 -CAfile`"
+            .to_owned(),
     }
 }
 

@@ -64,7 +64,10 @@ fn report_connection(bus: &NatsBus) {
     };
     let of_account = bus.counters.account_limit().map(|bytes| {
         let refused = refused(bytes);
-        format!("the account or user has a lower max_payload than the server; until it restarts, this process sends at most {refused}")
+        format!(
+            "the account or user has a lower max_payload than the server; until it restarts, this \
+             process sends at most {refused}"
+        )
     });
     let small = bytes_max.filter(|bytes| *bytes < PAYLOAD_BYTES_MAX);
     let small = of_account.or(small.map(|bytes| format!("it accepts {}", refused(bytes))));

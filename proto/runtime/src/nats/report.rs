@@ -75,7 +75,8 @@ impl Reporter {
         drop(state);
         tracing::warn!(
             servers = %self.servers,
-            "the bus is away: messages to other processes are dropped and counted. Reconnecting is tried at once, and then several times a second"
+            "the bus is away: messages to other processes are dropped and counted. Reconnecting \
+             is tried at once, and then several times a second"
         );
     }
 

@@ -101,7 +101,9 @@ fn nothing_in_common() -> String {
 fn of_alert(alert: Alert) -> String {
     match alert {
         Alert::CertificateRequired | Alert::NoCertificate => {
-            "the server requires a client certificate: configure one with its key, or let the server accept clients without one".to_owned()
+            "the server requires a client certificate: configure one with its key, or let the \
+             server accept clients without one"
+                .to_owned()
         }
         Alert::CertificateExpired => {
             "the server refuses the client certificate as expired: renew it".to_owned()
@@ -111,23 +113,29 @@ fn of_alert(alert: Alert) -> String {
         | Alert::CertificateRevoked
         | Alert::CertificateUnknown
         | Alert::UnknownCA
-        | Alert::DecryptError => {
-            "the server refuses the client certificate, or the lack of one: it needs a valid certificate for client authentication, from an authority that it trusts".to_owned()
-        }
+        | Alert::DecryptError => "the server refuses the client certificate, or the lack of one: \
+                                  it needs a valid certificate for client authentication, from an \
+                                  authority that it trusts"
+            .to_owned(),
         // A server with rustls, such as Dunlin, sends this alert while it has no certificate.
-        Alert::AccessDenied => {
-            "the server has no certificate for this host name yet, or refuses this client: its log has the reason, and for Dunlin `dunlin status`".to_owned()
-        }
+        Alert::AccessDenied => "the server has no certificate for this host name yet, or refuses \
+                                this client: its log has the reason, and for Dunlin `dunlin \
+                                status`"
+            .to_owned(),
         Alert::ProtocolVersion => {
             format!("the server has no version of TLS in common with this process: {VERSIONS}")
         }
         // In TLS 1.2, this alert is also the answer to a missing client certificate.
         Alert::HandshakeFailure | Alert::InsufficientSecurity => format!(
-            "the server has no cipher in common with this process, or requires a client certificate: {VERSIONS}, or configure a client certificate"
+            "the server has no cipher in common with this process, or requires a client \
+             certificate: {VERSIONS}, or configure a client certificate"
         ),
-        Alert::UnrecognisedName | Alert::InternalError => {
-            "the server has no certificate for this host name, or failed internally: check the name, and the log of the server".to_owned()
-        }
-        alert => format!("the server ends the handshake with the alert {alert:?}: its log has the reason"),
+        Alert::UnrecognisedName | Alert::InternalError => "the server has no certificate for this \
+                                                           host name, or failed internally: check \
+                                                           the name, and the log of the server"
+            .to_owned(),
+        alert => format!(
+            "the server ends the handshake with the alert {alert:?}: its log has the reason"
+        ),
     }
 }

@@ -61,15 +61,17 @@ impl Case<'_> {
             // A bad signature comes from another authority with the same name.
             Problem::UnknownIssuer | Problem::BadSignature => self.unknown_issuer(certificate),
             _ if certificate.version() != X509Version::V3 => format!(
-                "has the old format X.509 version 1, whose chain cannot be verified: issue it again with a subjectAltName (`openssl x509 -req -extfile FILE`), or {}",
+                "has the old format X.509 version 1, whose chain cannot be verified: issue it \
+                 again with a subjectAltName (`openssl x509 -req -extfile FILE`), or {}",
                 self.how_to_trust("that certificate itself")
             ),
-            _ if certificate.is_ca() => {
-                "is a CA certificate: use it to sign a certificate for the server, with basicConstraints=CA:FALSE".to_owned()
-            }
+            _ if certificate.is_ca() => "is a CA certificate: use it to sign a certificate for \
+                                         the server, with basicConstraints=CA:FALSE"
+                .to_owned(),
             Problem::UnsupportedSignatureAlgorithmContext { .. }
             | Problem::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => format!(
-                "or its chain is signed with an algorithm that is not supported, such as SHA-1: issue it again with SHA-256 and {KEYS}"
+                "or its chain is signed with an algorithm that is not supported, such as SHA-1: \
+                 issue it again with SHA-256 and {KEYS}"
             ),
             Problem::Other(rule) => broken_rule(rule),
             rule => broken_rule(rule),

@@ -109,7 +109,8 @@ impl PlannedPods<'_> {
             .and_then(|new| Some((new, present.find(|old| !old.is_empty() && *old != new)?)));
         other.map_or(Ok(()), |(new, old)| {
             Err(format!(
-                "the cluster would be called {new}, but the volumes of its nodes belong to {old}, so no node would start. Keep the name, or install again with empty volumes"
+                "the cluster would be called {new}, but the volumes of its nodes belong to {old}, \
+                 so no node would start. Keep the name, or install again with empty volumes"
             ))
         })
     }

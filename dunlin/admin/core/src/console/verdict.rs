@@ -244,9 +244,15 @@ impl Case {
         let since = target.at.or(earlier.map(|span| span.opened_at).min());
         let Some((finding, since)) = finding.zip(since) else {
             return Verdict::Unknown.because(if self.has_empty_history() {
-                format!("the history of {} is empty, because its messages have expired or it has had none; if you mean a particular message, add its time to the question", self.key.channel)
+                format!(
+                    "the history of {} is empty, because its messages have expired or it has had \
+                     none; if you mean a particular message, add its time to the question",
+                    self.key.channel
+                )
             } else {
-                "the message is not in the history any more, and no recorded subscription covers it; add its time to the question".into()
+                "the message is not in the history any more, and no recorded subscription covers \
+                 it; add its time to the question"
+                    .into()
             });
         };
         match self.doubt_about_clients(since, finding.verdict) {
@@ -276,7 +282,8 @@ impl Case {
         };
         if outcome.finding.verdict == Verdict::Written && self.events().any(fell_silent) {
             outcome.finding = Verdict::Unknown.because(format!(
-                "{}, but the client then stopped answering (pong_missing); if it has not read the message, it gets it only by resuming",
+                "{}, but the client then stopped answering (pong_missing); if it has not read the \
+                 message, it gets it only by resuming",
                 outcome.finding.reason
             ));
         }

@@ -111,8 +111,14 @@ impl Upgrade {
     pub fn next_step(&self) -> Option<String> {
         let Self { format, latest, .. } = self;
         self.is_pending().then(|| match self.blocked {
-            Some(_) => format!("The format is still {format}. When all processes run this version, `dunlin upgrade --finish` raises it to {latest}."),
-            None => format!("The format is still {format}, and all processes can read {latest}. `dunlin upgrade --finish` raises it."),
+            Some(_) => format!(
+                "The format is still {format}. When all processes run this version, `dunlin \
+                 upgrade --finish` raises it to {latest}."
+            ),
+            None => format!(
+                "The format is still {format}, and all processes can read {latest}. `dunlin \
+                 upgrade --finish` raises it."
+            ),
         })
     }
 }
@@ -149,7 +155,9 @@ fn effects(seen: &ClusterView<'_>) -> Vec<String> {
     let apps = of_gateways.iter().flatten().map(|own| own.plain_apps).max();
     effects.extend(apps.filter(|apps| *apps > 0).map(|apps| {
         format!(
-            "Gateways serve the Centrifuge protocol for {} without [apps.centrifuge], with the same rules as the other protocols. `centrifuge = false` turns it off; a stored app takes that only afterwards.",
+            "Gateways serve the Centrifuge protocol for {} without [apps.centrifuge], with the \
+             same rules as the other protocols. `centrifuge = false` turns it off; a stored app \
+             takes that only afterwards.",
             counted(apps as u64, "app")
         )
     }));

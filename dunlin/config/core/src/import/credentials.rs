@@ -69,7 +69,8 @@ pub(super) fn check(server: Server, app: &Fields, import: &mut Import) -> Result
     for (name, value) in FIELDS.iter().filter_map(|field| app.get(*field)) {
         if value.as_str().is_some_and(|text| text.trim() != text) {
             import.warnings.push(format!(
-                "{name} begins or ends with white space, which is removed; remove it in your application too"
+                "{name} begins or ends with white space, which is removed; remove it in your \
+                 application too"
             ));
         }
     }

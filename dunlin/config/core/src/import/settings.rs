@@ -164,7 +164,8 @@ impl Server {
             }
         } else if !of_application.is_empty() {
             import.warnings.push(format!(
-                "the app is that of PUSHER_APP_*, which your application reads; no app of {self:?} was found"
+                "the app is that of PUSHER_APP_*, which your application reads; no app of \
+                 {self:?} was found"
             ));
         }
         of_application.extend(all);

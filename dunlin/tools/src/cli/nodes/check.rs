@@ -185,7 +185,9 @@ impl Check {
         }
         if let Some(error) = silent.filter(|_| members.is_empty()) {
             return Err(Exit::Unavailable.because(format!(
-                "could not find out whether the cluster runs: {error:#}. Check DNS and network policies. If you know that all nodes are down, skip this check: in the chart, set hooks.check=false"
+                "could not find out whether the cluster runs: {error:#}. Check DNS and network \
+                 policies. If you know that all nodes are down, skip this check: in the chart, \
+                 set hooks.check=false"
             )));
         }
         // A node that has just started, or has lost the bus, knows too few gateways.

@@ -67,7 +67,10 @@ impl Ledger {
                     self.findings.reordered += 1;
                     let epoch = life.epoch;
                     self.findings.example(|| {
-                        format!("{name}: publication {number} at {epoch}-{offset} was acknowledged before an earlier one was sent")
+                        format!(
+                            "{name}: publication {number} at {epoch}-{offset} was acknowledged \
+                             before an earlier one was sent"
+                        )
                     });
                 }
                 life.sent_max = life.sent_max.max(publication.sent);

@@ -56,7 +56,10 @@ impl Ledger {
             skipped.len() - 1,
         );
         self.findings.example(|| {
-            format!("{client}, {name}: publication {first} and {more} more are missing without a gap notice")
+            format!(
+                "{client}, {name}: publication {first} and {more} more are missing without a gap \
+                 notice"
+            )
         });
     }
 }

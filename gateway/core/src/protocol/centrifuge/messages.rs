@@ -70,10 +70,12 @@ macro_rules! messages {
         messages!(@ $head $done $tag $field: (message, repeated) Vec<$type>, $($rest)*);
     };
     (@ $head:tt $done:tt $tag:tt $field:ident: {string}, $($rest:tt)*) => {
-        messages!(@ $head $done $tag $field: (btree_map = "string, string") BTreeMap<String, String>, $($rest)*);
+        messages!(@ $head $done $tag $field: (btree_map = "string, \
+            string") BTreeMap<String, String>, $($rest)*);
     };
     (@ $head:tt $done:tt $tag:tt $field:ident: {$type:ident}, $($rest:tt)*) => {
-        messages!(@ $head $done $tag $field: (btree_map = "string, message") BTreeMap<String, $type>, $($rest)*);
+        messages!(@ $head $done $tag $field: (btree_map = "string, \
+            message") BTreeMap<String, $type>, $($rest)*);
     };
     (@ $head:tt $done:tt $tag:tt $field:ident: $type:ident, $($rest:tt)*) => {
         messages!(@ $head $done $tag $field: (message, optional) Option<$type>, $($rest)*);

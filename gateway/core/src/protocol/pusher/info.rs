@@ -58,7 +58,9 @@ impl Info {
         }
         if self.subscription_count && !app.subscription_count {
             return Err(
-                "info: subscription_count is disabled for this app; see its setting subscription_count".into(),
+                "info: subscription_count is disabled for this app; see its setting \
+                 subscription_count"
+                    .into(),
             );
         }
         Ok(())

@@ -129,7 +129,9 @@ fn info(raw: Option<&RawValue>) -> Option<Arc<str>> {
 pub fn parse(channel_data: &str) -> Result<User, String> {
     if channel_data.is_empty() {
         return Err(
-            "channel_data is missing: it must contain the `user_id`, unless the connection has signed in".into(),
+            "channel_data is missing: it must contain the `user_id`, unless the connection has \
+             signed in"
+                .into(),
         );
     }
     let data: ChannelData<'_> = serde_json::from_str(channel_data)

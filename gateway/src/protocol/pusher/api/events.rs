@@ -109,13 +109,19 @@ pub(crate) fn copies(receipt: &Receipt, has_key: bool) -> Result<u8, Problem> {
         } else {
             "not all channels accepted the event"
         };
-        let mut message = format!("{what}. {}", receipt.no_room.map_or(code.meaning().trim(), |no_room| no_room.message()));
-    if has_key && code.http_status() == 503 {
-        message.push_str(
-            " Repeat the request with the same Idempotency-Key: it publishes only to the channels that do not have the event.",
+        let mut message = format!(
+            "{what}. {}",
+            receipt
+                .no_room
+                .map_or(code.meaning().trim(), |no_room| no_room.message())
         );
-    }
-    let channels = |is_ok: bool| -> Vec<&str> {
+        if has_key && code.http_status() == 503 {
+            message.push_str(
+                " Repeat the request with the same Idempotency-Key: it publishes only to the \
+                 channels that do not have the event.",
+            );
+        }
+        let channels = |is_ok: bool| -> Vec<&str> {
             let results = receipt.results.iter();
             let chosen = results.filter(|(_, result)| result.is_ok() == is_ok);
             chosen.map(|(channel, _)| channel.as_str()).collect()

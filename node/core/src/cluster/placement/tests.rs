@@ -440,7 +440,8 @@ proptest! {
         prop_assert!(settle(&mut cluster, 7_000) >= owned);
         prop_assert!(is_protected(&cluster));
         prop_assert_eq!(even(&cluster).0, zones.len());
-        prop_assert!(even(&cluster).1 <= 1, "{:?} {:?}", counts(&cluster), targets(&cluster, &BTreeSet::new()).values().filter(|t| t.owner.is_some()).count());
+        prop_assert!(even(&cluster).1 <= 1, "{:?} \
+            {:?}", counts(&cluster), targets(&cluster, &BTreeSet::new()).values().filter(|t| t.owner.is_some()).count());
         for row in cluster.rows().iter().flatten() {
             prop_assert!(row.owner != leaves && !row.is_in_sync(&leaves));
         }

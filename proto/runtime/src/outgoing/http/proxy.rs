@@ -75,7 +75,8 @@ impl Proxies {
             match Exception::parse(&entry.to_lowercase()) {
                 Some(exception) => exceptions.push(exception),
                 None => warnings.push(format!(
-                    "entry {} of NO_PROXY is ignored: expected a host, a domain or a network such as 10.0.0.0/8, with or without :PORT",
+                    "entry {} of NO_PROXY is ignored: expected a host, a domain or a network such \
+                     as 10.0.0.0/8, with or without :PORT",
                     place + 1
                 )),
             }

@@ -40,7 +40,8 @@ impl Case {
         if let Some(event) = strangers.iter().min_by_key(named_first) {
             let place = event.channel.as_ref().map_or("app", |_| "channel");
             notes.push(format!(
-                "A client without a known user was refused in this {place} ({}). It need not be this one.",
+                "A client without a known user was refused in this {place} ({}). It need not be \
+                 this one.",
                 cause(event)
             ));
         }
@@ -148,7 +149,8 @@ impl Case {
         let mut starts = (open.map(|open| open.opened_at))
             .chain(self.events().filter_map(|event| event.opened_at));
         starts.all(|start| start < close.at).then_some(format!(
-            "Connection {} of this user had ended {} before the message ({}), and none has opened since.",
+            "Connection {} of this user had ended {} before the message ({}), and none has opened \
+             since.",
             close.connection?,
             length((at - close.at) / 1_000),
             cause(close)

@@ -155,13 +155,22 @@ impl Case {
         let replies = own.map_or(&self.survey.replies[..], std::slice::from_ref);
         replies.iter().find_map(|(name, evidence)| {
             let mut ends = evidence.events.iter().filter(|event| event.at >= since);
-            let here = self.open_at(since).filter(|(_, gateway, _)| gateway == name);
+            let here = self
+                .open_at(since)
+                .filter(|(_, gateway, _)| gateway == name);
             let opened_at = here.map(|(.., opened_at)| opened_at).min();
-            let may_be_refused = verdict == Verdict::NotSubscribed && opened_at.is_some() && evidence.horizon.refusals >= opened_at;
+            let may_be_refused = verdict == Verdict::NotSubscribed
+                && opened_at.is_some()
+                && evidence.horizon.refusals >= opened_at;
             if evidence.horizon.ends >= Some(since) || may_be_refused {
-                Some(format!("gateway {name} does not have its record of that time any more"))
+                Some(format!(
+                    "gateway {name} does not have its record of that time any more"
+                ))
             } else if evidence.left_out > 0 || ends.any(|end| end.channels_left_out > 0) {
-                Some(format!("gateway {name} has had more connections, events or channels of this client than it can list"))
+                Some(format!(
+                    "gateway {name} has had more connections, events or channels of this client \
+                     than it can list"
+                ))
             } else {
                 None
             }

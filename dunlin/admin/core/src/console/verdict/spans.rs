@@ -228,28 +228,34 @@ impl Case {
         }
         if target.may_be_change {
             return Verdict::Unknown.because(format!(
-                "the channel was written to the socket of {client} through {message}, but that is not in the history, and may have been a join or a leave; if it is a message, add its time to the question"
+                "the channel was written to the socket of {client} through {message}, but that is \
+                 not in the history, and may have been a join or a leave; if it is a message, add \
+                 its time to the question"
             ));
         }
         let since = span.subscription.since;
         let was_there = since.zip(target.at).is_some_and(|(since, at)| since <= at);
         if target.is_skipped && span.subscription.can_resume && !was_there {
             return Verdict::Unknown.because(format!(
-                "{message} was not kept in the history, so {client} did not get it if it resumed afterwards"
+                "{message} was not kept in the history, so {client} did not get it if it resumed \
+                 afterwards"
             ));
         }
         let time = |at: u64| rfc3339(UnixTime(at / 1_000 * 1_000_000));
         Verdict::Written.because(match (target.position, since) {
             (None, Some(since)) => format!(
-                "the history does not have the message, but {client} was subscribed without a gap from {} to {}; each message for it in that period was written to its socket",
+                "the history does not have the message, but {client} was subscribed without a gap \
+                 from {} to {}; each message for it in that period was written to its socket",
                 time(since),
                 time(span.end.map_or(self.now, |end| end.at)),
             ),
             _ if target.event.is_none() => format!(
-                "{message} was written to the socket of {client}, unless it was not meant for this client; it is not in the history, which would show that"
+                "{message} was written to the socket of {client}, unless it was not meant for \
+                 this client; it is not in the history, which would show that"
             ),
             _ => format!(
-                "{message} was written to the socket of {client}, which does not prove that the client has read it"
+                "{message} was written to the socket of {client}, which does not prove that the \
+                 client has read it"
             ),
         })
     }

@@ -29,11 +29,15 @@ pub(super) fn lack_of_room(seen: &ClusterView<'_>, members: &Members) -> Option<
             let rest = nodes.iter().filter(|(other, _)| other != name);
             let (leaving, largest) = rest.max_by_key(|(_, other)| bytes(other))?;
             let needed = bytes(memory).saturating_add(bytes(largest) / others);
-            (needed > memory.budget_bytes / 100 * percent).then(|| format!(
-                "The nodes have no room for the shards of another. Without {leaving}, {name} would need {} of its budget of {}, and {result}. Raise --memory-budget or add a node.",
-                mebibytes(needed),
-                mebibytes(memory.budget_bytes),
-            ))
+            (needed > memory.budget_bytes / 100 * percent).then(|| {
+                format!(
+                    "The nodes have no room for the shards of another. Without {leaving}, {name} \
+                     would need {} of its budget of {}, and {result}. Raise --memory-budget or \
+                     add a node.",
+                    mebibytes(needed),
+                    mebibytes(memory.budget_bytes),
+                )
+            })
         })
     };
     let why = exceeds(

@@ -56,13 +56,16 @@ pub(super) fn missed(seen: &ClusterView<'_>, members: &Members, problems: &[Prob
     all.extend(is_unknown.then(|| Answer::without_stats(seen, &unheard)));
     all.extend(interrupted_clients(seen, &ended, false));
     // A phone without a network does this by itself, so nothing has to be done.
-    all.extend(of_gateways(seen, |troubles| troubles.plain_slow).map(|(names, clients)| {
-        let why = format!(
-            "{} read too slowly and missed messages. They cannot resume, and {names} disconnected them in the last hour.",
-            counted(clients, "client"),
-        );
-        Answer::new(State::Good, DID, why)
-    }));
+    all.extend(
+        of_gateways(seen, |troubles| troubles.plain_slow).map(|(names, clients)| {
+            let why = format!(
+                "{} read too slowly and missed messages. They cannot resume, and {names} \
+                 disconnected them in the last hour.",
+                counted(clients, "client"),
+            );
+            Answer::new(State::Good, DID, why)
+        }),
+    );
     all.extend(
         of_gateways(seen, |troubles| troubles.plain_interrupted).map(|(names, clients)| {
             let clients = counted(clients, "client");
@@ -82,9 +85,13 @@ pub(super) fn missed(seen: &ClusterView<'_>, members: &Members, problems: &[Prob
         ..first
     };
     all.into_iter().reduce(together).unwrap_or_else(|| {
-        let why = "No gap was announced in the last hour, and no client that cannot resume was disconnected.";
+        let why = "No gap was announced in the last hour, and no client that cannot resume was \
+                   disconnected.";
         let limit = match members.standbys.is_empty() {
-            true => " What clients missed before or during the last restart of this server is not known.",
+            true => {
+                " What clients missed before or during the last restart of this server is not \
+                 known."
+            }
             false => "",
         };
         Answer::new(State::Good, "No", format!("{why}{limit}"))

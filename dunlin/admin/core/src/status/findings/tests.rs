@@ -46,7 +46,8 @@ fn a_healthy_cluster_needs_no_attention() {
     world.expect(
         Missed,
         Good,
-        "No: No gap was announced in the last hour, and no client that cannot resume was disconnected.",
+        "No: No gap was announced in the last hour, and no client that cannot resume was \
+         disconnected.",
     );
     world.expect(
         Slow,

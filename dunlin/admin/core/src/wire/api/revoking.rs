@@ -62,7 +62,9 @@ impl UserChange {
             ),
         };
         let block = match block_s {
-            None => "The user can return with a new token, unless your backend refuses one or the user is blocked.".into(),
+            None => "The user can return with a new token, unless your backend refuses one or the \
+                     user is blocked."
+                .into(),
             Some(0) => "A block of the user ends.".into(),
             Some(secs) => format!(
                 "For {}, all connections and tokens of the user are refused, also new ones.",

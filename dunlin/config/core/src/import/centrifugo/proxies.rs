@@ -159,9 +159,18 @@ fn proxy(old: &mut Lookup, from: &str) -> Table {
         .map(|(name, value)| (name.to_lowercase(), value))
         .collect();
     match old.text(&key("endpoint"), "url") {
-        Some(url) if url.starts_with("http://") || url.starts_with("https://") => put(&mut new, "url", Some(without_user(url, &mut headers))),
-        Some(_) => old.refuse(&key("endpoint"), "gRPC is not supported, as a second way to do the same; give the proxy an endpoint with http:// or https://"),
-        None => old.refuse(&key("endpoint"), "this proxy is in use, and needs an endpoint"),
+        Some(url) if url.starts_with("http://") || url.starts_with("https://") => {
+            put(&mut new, "url", Some(without_user(url, &mut headers)))
+        }
+        Some(_) => old.refuse(
+            &key("endpoint"),
+            "gRPC is not supported, as a second way to do the \
+            same; give the proxy an endpoint with http:// or https://",
+        ),
+        None => old.refuse(
+            &key("endpoint"),
+            "this proxy is in use, and needs an endpoint",
+        ),
     }
     put(
         &mut new,
@@ -231,7 +240,11 @@ fn statuses(old: &mut Lookup, key: &str) -> Table {
             Some((status, answer)) => {
                 statuses.entry(status.to_string()).or_insert(answer);
             }
-            None => old.refuse(key, "expected a number in each status_code, and in the code of to_error or to_disconnect"),
+            None => old.refuse(
+                key,
+                "expected a number in each status_code, and in the code of to_error or \
+                 to_disconnect",
+            ),
         }
     }
     statuses

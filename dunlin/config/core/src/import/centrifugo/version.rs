@@ -95,13 +95,23 @@ pub(super) fn check(old: &mut Lookup, of_image: Option<u32>) {
         (Some(number @ ..4), _) => format!("the image is Centrifugo {number}"),
         (None, Some(key)) => format!("{key} is a setting of Centrifugo 2 or 3"),
         (Some(number), _) if (number < 6) != (old.version == Version::Five) => {
-            return old.warn(&format!("the image is Centrifugo {number}, which ignores these settings of another version; check that they are the ones in use"));
+            return old.warn(&format!(
+                "the image is Centrifugo {number}, which ignores these settings of another \
+                 version; check that they are the ones in use"
+            ));
         }
-        (Some(4), _) => return old.warn("the image is Centrifugo 4, whose settings are read like those of version 5; clients need SDKs for protocol 2"),
+        (Some(4), _) => {
+            return old.warn(
+                "the image is Centrifugo 4, whose settings are read like those of version 5; \
+                 clients need SDKs for protocol 2",
+            );
+        }
         _ => return,
     };
     old.warn(&format!(
-        "THE RESULT DOES NOT WORK AS IT IS: {evidence}. Its SDKs speak protocol 1, which Dunlin does not serve, so update them. Its channels were open by default, so set allow_subscribe_for_client and the other allow_… options in each namespace"
+        "THE RESULT DOES NOT WORK AS IT IS: {evidence}. Its SDKs speak protocol 1, which Dunlin \
+         does not serve, so update them. Its channels were open by default, so set \
+         allow_subscribe_for_client and the other allow_… options in each namespace"
     ));
 }
 
