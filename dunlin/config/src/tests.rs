@@ -698,3 +698,13 @@ fn a_stored_app_needs_the_format_of_its_latest_key() {
         assert_eq!(needed(keys), Some((format, key)), "{keys}");
     }
 }
+
+#[test]
+fn an_empty_value_is_not_set_unless_it_would_turn_something_off() {
+    let empty = node("drain_timeout_s = ''\nquic = ' '\nlimits = []").unwrap();
+    assert_eq!(empty.stopping.drain_timeout_s, 20);
+    assert_eq!(empty.cluster.quic.port(), 7601);
+    for key in ["durable", "rebalance", "limits"] {
+        assert!(problem(&format!("{key} = ''")).1.starts_with(key));
+    }
+}

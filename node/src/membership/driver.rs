@@ -15,6 +15,14 @@ use super::state_publisher::StatePublisher;
 use super::{
     COMPLAIN, Error, LEAD_QUIET, Phase, TICK, conditions, join, lead, leaderless, machine,
 };
+use crate::agreement::MapSnapshot;
+use crate::core::cluster::gossip::{GossipStates, NodeReport};
+use crate::core::cluster::raft_status::RaftStatus;
+use crate::core::cluster::{Cluster, Command, Outcome, Registration};
+use crate::core::disk::claims::{Claimant, LivingStandbys};
+use crate::gossip::Gossip;
+use crate::peers::Peers;
+use crate::raft::Consensus;
 
 /// The task that runs the membership.
 pub(super) struct Driver {

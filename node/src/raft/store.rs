@@ -6,7 +6,7 @@
 
 use std::cell::Cell;
 use std::fs;
-use std::ops::RangeBounds;
+use std::ops::{Bound, RangeBounds};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Once};
@@ -263,7 +263,7 @@ impl Store {
     /// [`Error`].
     pub(crate) fn cut<T: Serialize>(
         &self,
-        range: impl RangeBounds<u64> + Clone,
+        range: impl RangeBounds<u64>,
         remember: Option<(&str, &T)>,
     ) -> Result<(), Error> {
         self.write(|transaction| {
@@ -273,7 +273,7 @@ impl Store {
                     .insert(key, encode(value).as_slice())?;
             }
             let mut table = transaction.open_table(LOG)?;
-            table.retain_in(range, |_, _| false)?;
+            table.retain_in(bounds(&range), |_, _| false)?;
             Ok(())
         })
     }
@@ -293,7 +293,7 @@ impl Store {
             let table = transaction.open_table(LOG)?;
             let mut entries = Vec::new();
             let mut room = bytes_max;
-            for entry in table.range(range)? {
+            for entry in table.range(bounds(&range))? {
                 let value = entry?.1;
                 let bytes = value.value();
                 match room.checked_sub(bytes.len()) {
@@ -449,6 +449,10 @@ fn create(directory: &Path, path: &Path) -> std::io::Result<()> {
     };
     make().map_err(system_error)?;
     directory::rename(&fresh, path)
+}
+
+fn bounds(range: &impl RangeBounds<u64>) -> (Bound<u64>, Bound<u64>) {
+    (range.start_bound().cloned(), range.end_bound().cloned())
 }
 
 /// The error of the system in one of the library, with its kind.

@@ -141,6 +141,9 @@ impl Connector {
             .reconnect_delay_callback(pauses());
         if self.access.tls_first {
             client = client.tls_first();
+        } else if !self.access.tls {
+            // The library would take the trusted authorities as a demand for TLS.
+            client = client.tls_optional();
         }
         let (ca, certificate) = (self.options.ca.clone(), self.options.certificate.clone());
         let events = Events {
