@@ -1,4 +1,4 @@
-//! Each promise of docs/guarantees.md has tests, which `guarantees.txt` names.
+//! Each promise of docs/guarantees.md, and of the pages on tools, has tests, which `guarantees.txt` names.
 
 use std::fmt::Write;
 use std::fs;
@@ -11,9 +11,11 @@ use crate::repository::tidy::files;
 use crate::repository::tiers::listed;
 
 const MAPPING: &str = "cluster-tests/tests/repository/guarantees.txt";
+const GUARANTEES: &str = "docs/guarantees.md";
 const PAGE: &str = "docs/reference/guarantee-tests.md";
 
 struct Promise {
+    page: String,
     title: String,
     /// Names of functions, and ends of paths.
     tests: Vec<String>,
@@ -25,13 +27,17 @@ fn read(path: &str) -> Result<String> {
 
 fn promises() -> Result<Vec<Promise>> {
     let mut promises: Vec<Promise> = Vec::new();
+    let mut page = String::new();
     for line in read(MAPPING)?.lines() {
-        if line.starts_with(' ') {
+        if line.starts_with('[') {
+            page = line.trim_matches(['[', ']']).to_owned();
+        } else if line.starts_with(' ') {
             let promise = promises.last_mut().context("a test has no promise")?;
             let names = line.split_whitespace().map(str::to_owned);
             promise.tests.extend(names);
         } else if !line.is_empty() && !line.starts_with('#') {
             promises.push(Promise {
+                page: page.clone(),
                 title: line.to_owned(),
                 tests: Vec::new(),
             });
@@ -41,23 +47,27 @@ fn promises() -> Result<Vec<Promise>> {
     Ok(promises)
 }
 
+fn bold_texts(page: &str) -> Result<Vec<String>> {
+    let page = read(page)?;
+    let bold = page.split("**").skip(1).step_by(2);
+    Ok(Vec::from_iter(
+        bold.map(|text| text.trim_end_matches('.').to_owned()),
+    ))
+}
+
+/// Other pages than that of the guarantees also have bold text that is no promise.
 #[test]
 fn every_promise_has_a_test() -> Result<()> {
-    let page = read("docs/guarantees.md")?;
-    let bold = page.split("**").skip(1).step_by(2);
-    let titles: Vec<_> = bold.map(|title| title.trim_end_matches('.')).collect();
     let promises = promises()?;
-    for title in &titles {
-        let is_tested = |promise: &Promise| promise.title == *title && !promise.tests.is_empty();
-        ensure!(
-            promises.iter().any(is_tested),
-            "{MAPPING} has no test for {title:?}"
-        );
+    for title in bold_texts(GUARANTEES)? {
+        let is_listed = promises.iter().any(|promise| promise.title == title);
+        ensure!(is_listed, "{MAPPING} lacks {title:?}");
     }
-    for Promise { title, .. } in &promises {
+    for Promise { page, title, tests } in &promises {
+        ensure!(!tests.is_empty(), "{MAPPING} has no test for {title:?}");
         ensure!(
-            titles.contains(&title.as_str()),
-            "docs/guarantees.md does not promise {title:?}"
+            bold_texts(page)?.contains(title),
+            "{page} does not promise {title:?}"
         );
     }
     Ok(())
@@ -102,7 +112,7 @@ fn no_promise_is_tested_only_at_night() -> Result<()> {
         let names = Vec::from_iter(names);
         names.is_empty() || names.iter().any(|name| !is_nightly(name))
     };
-    for Promise { title, tests } in promises()? {
+    for Promise { title, tests, .. } in promises()? {
         let (named_files, functions): (Vec<_>, Vec<_>) =
             tests.iter().partition(|name| name.contains('.'));
         let is_lost = !functions.is_empty() && functions.iter().all(|name| is_nightly(name));
@@ -123,11 +133,20 @@ fn reference_page_lists_the_tests() -> Result<()> {
     let mut page = format!(
         "# Tests of the guarantees\n\n\
          These files, tests and invariants of the simulation check the \
-         [guarantees](../guarantees.md). `make fix` generates this page from `{MAPPING}`.\n\n\
+         [guarantees](../guarantees.md), and the promises of the linked pages on tools. \
+         `make fix` generates this page from `{MAPPING}`.\n\n\
          | promise | tests |\n|---|---|\n"
     );
-    for Promise { title, tests } in promises()? {
-        writeln!(page, "| {title} | `{}` |", tests.join("`, `"))?;
+    for promise in promises()? {
+        let (title, tests) = (promise.title, promise.tests.join("`, `"));
+        match promise
+            .page
+            .strip_prefix("docs/")
+            .filter(|_| promise.page != GUARANTEES)
+        {
+            Some(path) => writeln!(page, "| [{title}](../{path}) | `{tests}` |")?,
+            None => writeln!(page, "| {title} | `{tests}` |")?,
+        }
     }
     if std::env::var_os("UPDATE_REFERENCE").is_some() {
         fs::write(repository().join(PAGE), &page)?;
