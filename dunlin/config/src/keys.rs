@@ -73,15 +73,15 @@ subjects! {
 table!(
     /// Tables.
     pub(crate) struct Sections {
+        /// Limits for the clients of a gateway.
+        #[key(Of(WITH_CLIENTS), Plain, default = reading::defaults())]
+        pub(crate) limits: LimitsConfig,
         /// The apps that are served.
         #[key(Of(WITH_CLIENTS), Plain, default = Vec::new())]
         pub(crate) apps: Vec<AppConfig>,
         /// Settings for channels by name. The first entry that matches a channel applies.
         #[key(Of(ALL), Plain, default = Vec::new())]
         pub(crate) namespaces: Vec<NamespaceConfig>,
-        /// Limits for the clients of a gateway.
-        #[key(Of(WITH_CLIENTS), Plain, default = reading::defaults())]
-        pub(crate) limits: LimitsConfig,
     }
 );
 
