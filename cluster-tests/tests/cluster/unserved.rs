@@ -226,10 +226,25 @@ async fn messages_fit_a_small_max_payload() -> Result<()> {
     Ok(())
 }
 
+fn account_with(max_payload: usize) -> String {
+    format!(
+        "accounts {{ A {{ users: [{{ user: u, password: p }}], \
+         limits {{ max_payload: {max_payload} }} }} }}\nno_auth_user: u"
+    )
+}
+
+#[tokio::test]
+async fn the_max_payload_of_an_account_is_known_from_the_login() -> Result<()> {
+    let cluster = Cluster::start_on(NatsServer::start_with(&account_with(65_536)).await?).await?;
+    serves_within_64_kib(&cluster).await?;
+    status_says(&cluster.node("n1").admin, &["it accepts 65536 bytes"]).await;
+    Ok(())
+}
+
 #[tokio::test]
 async fn the_max_payload_of_an_account_is_noticed() -> Result<()> {
-    let account = "accounts { A { users: [{ user: u, password: p }], limits { max_payload: 65536 } } }\nno_auth_user: u";
-    let cluster = Cluster::start_on(NatsServer::start_with(account).await?).await?;
+    let cluster = Cluster::start_on(NatsServer::start_with(&account_with(1 << 20)).await?).await?;
+    cluster.nats.reload(&account_with(65_536)).await?;
     serves_within_64_kib(&cluster).await?;
     status_says(
         &cluster.node("n1").admin,

@@ -132,8 +132,8 @@ struct Counters {
     is_leaving: AtomicBool,
     /// The largest payload since the last violation of a limit.
     largest: AtomicUsize,
-    /// A size below the limit of the account, which servers state only after the login, where the client
-    /// library ignores it. 0: no such limit has shown.
+    /// A size below the limit of the account, if a server has closed the connection for it. Servers
+    /// state that limit after the login, but not when it changes later. 0: no such limit has shown.
     account_limit: AtomicUsize,
 }
 
