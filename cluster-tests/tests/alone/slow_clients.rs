@@ -7,6 +7,8 @@
 )]
 
 use std::process::Stdio;
+use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use cluster_tests::client::{EventStream, Pusher, batch_request, exchange, metric, publish};
@@ -16,6 +18,8 @@ use cluster_tests::process::{Dev, binary, command, command_of};
 use cluster_tests::{eventually, skipped};
 use proto::time::UnixTime;
 use serde_json::{Value, json};
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
 
 /// Bytes of a publication. The kernel buffers some hundred of them for a client that does
 /// not read.
@@ -156,12 +160,26 @@ async fn a_list_of_members_never_makes_a_client_slow() -> Result<()> {
         ask_to_enter(&mut client, "presence-flood", &user).await?;
         anyhow::Ok(client)
     };
+    // The other members share one thread. If the test did not wait for them, they would be slow.
+    let frames = Arc::new(Semaphore::new(0));
+    let have_read = async |members: usize| {
+        let read = timeout(Duration::from_secs(20), frames.acquire_many(members as u32)).await;
+        read.context("a member has missed a frame")??.forget();
+        anyhow::Ok(())
+    };
     for user in 0..MEMBERS {
         let mut client = enter(user).await?;
         client.frame().await?;
-        tokio::spawn(async move { while client.text().await.is_ok() {} });
+        have_read(user).await?;
+        let frames = Arc::clone(&frames);
+        tokio::spawn(async move {
+            while client.text().await.is_ok() {
+                frames.add_permits(1);
+            }
+        });
     }
     let mut late = enter(MEMBERS).await?;
+    have_read(MEMBERS).await?;
     eventually("the list waits", async || {
         let waits = metric(&server, "dunlin_outbox_bytes", &[]).await.ok()?;
         (waits > 65_536.0).then_some(())
@@ -171,6 +189,7 @@ async fn a_list_of_members_never_makes_a_client_slow() -> Result<()> {
     for number in 0..100 {
         let data = format!("{number} {}", "x".repeat(BYTES));
         publish(&server, "presence-flood", "e", &data).await?;
+        have_read(MEMBERS).await?;
     }
     let list = late.frame().await?;
     let list: Value = serde_json::from_str(list["data"].as_str().context("data")?)?;
