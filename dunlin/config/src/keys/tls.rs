@@ -1,4 +1,4 @@
-//! The keys for the certificate of the client address, and for what stands in front of it.
+//! The keys for TLS at the client address, and for the proxies in front of it.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,5 @@
-//! Judges publications that can no longer arrive: those that every client has passed, and at the end all.
+//! Checks the publications that can no longer arrive, because every client has passed them or the run
+//! has ended.
 
 use hdrhistogram::Histogram;
 use proto::position::{Offset, Position};
