@@ -58,14 +58,14 @@ export async function reader(t, variables) {
 
     /** Starts a backend with the guide's command, and returns its address. */
     async backend(program, more) {
-      const PORT = String(await freePort());
+      const PORT = more?.PORT ?? String(await freePort());
       const line = blocks("login", "sh").join("").split("\n").find((line) => line.startsWith(`${program} `));
       await start(program, line.replace("8080", PORT), `http://127.0.0.1:${PORT}`, { PORT, ...more });
       return `http://127.0.0.1:${PORT}`;
     },
 
     /** Logs in, in a window with its own cookies. */
-    async logIn(site, name, state = `Connected as ${name}`) {
+    async logIn(site, name, state) {
       const page = await browser.newPage();
       page.on("pageerror", (error) => errors.push(`${name}: ${error.stack}`));
       // Serves the file that the import map names, without the network.
@@ -74,9 +74,7 @@ export async function reader(t, variables) {
         return route.fulfill({ body, contentType: "text/javascript", headers: { "access-control-allow-origin": "*" } });
       });
       await page.goto(site);
-      await page.fill("#login input", name);
-      await page.click("#login button");
-      await shows(page, "#state", state);
+      await logInAt(page, name, state);
       return page;
     },
 
@@ -92,6 +90,13 @@ export async function begin(t) {
   const restart = () => me.start("dunlin", serve, `http://${ADMIN_ADDRESS}/readyz`);
   await restart();
   return { ...me, restart };
+}
+
+/** Logs in on a page that is open. */
+export async function logInAt(page, name, state = `Connected as ${name}`) {
+  await page.fill("#login input", name);
+  await page.click("#login button");
+  await shows(page, "#state", state);
 }
 
 /** Waits until the elements of a selector have exactly these texts. */

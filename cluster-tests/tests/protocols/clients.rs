@@ -9,6 +9,7 @@ use anyhow::{Context, Result, ensure};
 use cluster_tests::cluster::Cluster;
 use cluster_tests::nats::free_address;
 use cluster_tests::process::{Dev, binary, run_command};
+use cluster_tests::services::Service;
 use cluster_tests::{records, released, repository, skipped};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -238,12 +239,12 @@ async fn the_pages_for_new_users() -> Result<()> {
 
 #[tokio::test]
 async fn the_guides_with_node_js() -> Result<()> {
-    at_free_addresses("guides/steps.test.mjs", Some("node")).await
+    at_free_addresses("guides/steps.test.mjs", Some(("BACKEND", "node"))).await
 }
 
 #[tokio::test]
 async fn the_guides_with_python() -> Result<()> {
-    at_free_addresses("guides/steps.test.mjs", Some("flask")).await
+    at_free_addresses("guides/steps.test.mjs", Some(("BACKEND", "flask"))).await
 }
 
 #[tokio::test]
@@ -251,13 +252,20 @@ async fn the_guides_hook_for_react() -> Result<()> {
     at_free_addresses("guides/react.test.mjs", None).await
 }
 
+#[tokio::test]
+async fn the_recipes() -> Result<()> {
+    let database = Service::postgres().await?;
+    let url = ("DATABASE_URL", database.url.as_str());
+    at_free_addresses("guides/recipes.test.mjs", Some(url)).await
+}
+
 /// Runs a test file that starts its own server.
-async fn at_free_addresses(file: &str, backend: Option<&str>) -> Result<()> {
+async fn at_free_addresses(file: &str, variable: Option<(&str, &str)>) -> Result<()> {
     let mut places = vec![
         ("DUNLIN_URL", format!("http://{}", free_address()?)),
         ("ADMIN_ADDRESS", free_address()?),
     ];
-    places.extend(backend.map(|program| ("BACKEND", program.to_owned())));
+    places.extend(variable.map(|(name, value)| (name, value.to_owned())));
     run_node_test(file, &places, String::new).await
 }
 

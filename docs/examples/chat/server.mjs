@@ -46,7 +46,7 @@ app.listen(Number(PORT), "127.0.0.1", (error) => {
   console.log(`App ${appId} runs at http://127.0.0.1:${PORT}`);
 });
 
-/** @param {string} method @param {object} parameters @returns {Promise<object>} */
+/** @param {string} method @param {object} parameters @returns {Promise<any>} */
 async function dunlin(method, parameters, attempts = 5) {
   try {
     const response = await fetch(`${DUNLIN_URL}/apps/${appId}/api/${method}`, {
