@@ -33,14 +33,14 @@ stuck() { # the rollback of an upgrade that has stopped at node 2
 
 nats_servers() { kube get statefulset $release-nats -o jsonpath='{.spec.replicas}'; }
 
-finish() { # under load: two upgrades from OLDER, their rollback, and another upgrade, which a value finishes
+finish() { # under load, with a large room: two upgrades from OLDER, their rollback, and another upgrade, which a value finishes
     prepare_older
-    # Version 0.2.0 serves Centrifuge clients only with such a table.
-    values+=(--set-json 'apps=[{"id":"app-id","key":"app-key","centrifuge":{"tokens":{"secret":"token-secret"}}}]')
-    centrifuge+=(--centrifuge-secret token-secret)
+    # In 0.3.0, joins and leaves take places in a history.
+    values+=(--set-json 'namespaces=[{"match":"room","history_publications":20000,"history_bytes":8000000}]')
     older_chart
     credentials
     delivers
+    enter room --url "$(service)" --channel presence-room --rate 2 --reconnect-every 0s --sockets 0 --streams 0 --centrifuge 1000
     leads_to() { # VERSION COMMAND...
         "${@:2}" --timeout 10m
         settled
@@ -56,7 +56,8 @@ finish() { # under load: two upgrades from OLDER, their rollback, and another up
         leads_to "$version" chart --set hooks.finishUpgrade=true
     }
     during "$(service)" back_and_forth
-    grep -q '^announced gaps *0$' "$log/load" || fail "clients had gaps: $(cat "$log/load")"
+    leave room
+    for load in load room; do grep -q '^announced gaps *0$' "$log/$load" || fail "clients had gaps: $(cat "$log/$load")"; done
     ask upgrade | grep -q 'The upgrade is finished' || fail "$(ask upgrade)"
 }
 

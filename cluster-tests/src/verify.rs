@@ -77,14 +77,28 @@ impl Verify {
 
     /// The command that runs `dunlin verify` against these addresses.
     pub fn command(urls: &[String], load: Load, arguments: &[&str]) -> Command {
+        let mut command = Self::command_at(urls);
+        command
+            .args(["--rate", &load.rate.to_string()])
+            .args(["--channels", &load.channels.to_string()])
+            .args(["--size", &load.size.to_string()])
+            .args(arguments);
+        command
+    }
+
+    /// Starts it in one presence channel, with 1,000 members for each address.
+    pub async fn start_in_room(urls: &[String], room: &str) -> Result<Self> {
+        let mut command = Self::command_at(urls);
+        let members = "--sockets 0 --streams 0 --centrifuge 1000 --reconnect-every 0s --rate 2";
+        command.args(["--channel", room]).args(members.split(' '));
+        Self::start_command(command).await
+    }
+
+    fn command_at(urls: &[String]) -> Command {
         let mut command = command(["verify", "--json", "--app", APP]);
         command
             .args(["--url", &urls.join(","), "--duration", LONG])
             .args(["--settle", &format!("{}s", SETTLE.as_secs())])
-            .args(["--rate", &load.rate.to_string()])
-            .args(["--channels", &load.channels.to_string()])
-            .args(["--size", &load.size.to_string()])
-            .args(arguments)
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());
         command

@@ -1,4 +1,4 @@
-//! The earlier version is upgraded under load, rolled back, and upgraded for good.
+//! The earlier version is upgraded under load, with a large room, rolled back, and upgraded for good.
 
 use std::path::Path;
 
@@ -6,6 +6,7 @@ use anyhow::{Context, Result, ensure};
 use cluster_tests::archive::{self, SERVER};
 use cluster_tests::client::get;
 use cluster_tests::cluster::Cluster;
+use cluster_tests::nats::Folder;
 use cluster_tests::process::{Dev, binary, older_or_skip};
 use cluster_tests::single::Single;
 use cluster_tests::verify::{Load, Verify};
@@ -16,6 +17,10 @@ use super::{
 };
 
 const GATEWAYS: [&str; 2] = ["g1", "g2"];
+const ROOM: &str = "presence-room";
+/// In 0.3.0, joins and leaves take places in a history, so a large room needs a long one.
+const NAMESPACE: &str =
+    "[[namespaces]]\nmatch = 'room'\nhistory_publications = 20000\nhistory_bytes = 8000000\n";
 
 /// The data directories with which the earlier version starts.
 #[derive(Clone, Copy)]
@@ -55,11 +60,22 @@ async fn carries_load(admin: &str) -> Result<()> {
     Ok(())
 }
 
-async fn nothing_is_lost(verify: Verify) -> Result<()> {
-    let verdict = verify.judge().await?;
-    println!("{}", verdict.report);
-    verdict.is_kept();
-    verdict.has_no_gaps();
+/// Many small channels, and the room.
+async fn start_loads(urls: &[String]) -> Result<[Verify; 2]> {
+    let room = Verify::start_in_room(urls, ROOM).await?;
+    Ok([
+        room,
+        Verify::start_at(urls, Load::of_this_run(), &[]).await?,
+    ])
+}
+
+async fn nothing_is_lost(loads: [Verify; 2]) -> Result<()> {
+    for verify in loads {
+        let verdict = verify.judge().await?;
+        println!("{}", verdict.report);
+        verdict.is_kept();
+        verdict.has_no_gaps();
+    }
     Ok(())
 }
 
@@ -92,6 +108,9 @@ async fn cluster_goes_back_and_forth(origin: Origin, node_arguments: &[&str]) ->
         // This archive has no endpoints of webhooks, which the nodes would call.
         Origin::FormatOne => archive::cluster_of(&archive::unpack("preview")?).await?,
     };
+    let folder = Folder::new()?;
+    let config = folder.file("nodes.toml", NAMESPACE)?.display().to_string();
+    let node_arguments = &[node_arguments, &["--config", &config]].concat();
     cluster.binary = older.clone();
     for name in NODES {
         cluster.add_node(name, node_arguments).await?;
@@ -102,7 +121,7 @@ async fn cluster_goes_back_and_forth(origin: Origin, node_arguments: &[&str]) ->
     }
     cluster.ready().await;
     cluster.protected().await;
-    let verify = Verify::start(&cluster, Load::of_this_run(), &[]).await?;
+    let loads = start_loads(&GATEWAYS.map(|name| cluster.gateway(name).url())).await?;
     carries_load(&cluster.node("n1").admin).await?;
     for program in [binary(), &older, binary()] {
         roll_out(&mut cluster, program, node_arguments).await?;
@@ -112,7 +131,7 @@ async fn cluster_goes_back_and_forth(origin: Origin, node_arguments: &[&str]) ->
     all_have_format(&cluster, LATEST).await;
     // The nodes start from directories that have data of both versions.
     roll_out(&mut cluster, binary(), node_arguments).await?;
-    nothing_is_lost(verify).await
+    nothing_is_lost(loads).await
 }
 
 #[tokio::test]
@@ -139,7 +158,7 @@ async fn server_goes_back_and_forth(origin: Origin, config: &str) -> Result<()> 
     let Some(older) = older_or_skip() else {
         return Ok(());
     };
-    let place = Single::new()?;
+    let (place, config) = (Single::new()?, &format!("{config}{NAMESPACE}"));
     if matches!(origin, Origin::FormatOne) {
         std::fs::rename(archive::unpack("0.1.0")?.path(SERVER), &place.data)?;
     }
@@ -152,7 +171,7 @@ async fn server_goes_back_and_forth(origin: Origin, config: &str) -> Result<()> 
         start(program).await
     };
     let mut server = start(&older).await?;
-    let verify = Verify::start_at(&[server.url()], Load::of_this_run(), &[]).await?;
+    let loads = start_loads(&[server.url()]).await?;
     for program in [binary(), &older, binary()] {
         server = restart(server, program).await?;
     }
@@ -162,7 +181,7 @@ async fn server_goes_back_and_forth(origin: Origin, config: &str) -> Result<()> 
     server = restart(server, binary()).await?;
     has_format(&server.admin, LATEST).await;
     carries_load(&server.admin).await?;
-    nothing_is_lost(verify).await
+    nothing_is_lost(loads).await
 }
 
 #[tokio::test]
