@@ -19,8 +19,9 @@ use crate::variant::{Program, Shape, Variant};
 
 pub(crate) const CONFIG: &str = include_str!("room.toml");
 const ROOM: &str = "presence-event";
-/// The seconds before the first fault, after the arrival, and after each fault.
+/// The seconds after the arrival and before the first fault, unless an event is to last longer.
 const CALM_S: usize = 10;
+/// The seconds after each fault.
 const AFTER_FAULT_S: usize = 30;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,6 +35,8 @@ pub(crate) enum Fault {
 pub(crate) struct Event {
     pub(crate) viewers: usize,
     arrival_s: usize,
+    /// The least seconds of the event, with the arrival.
+    whole_s: usize,
     /// Further arguments of `dunlin bench room`.
     rates: &'static str,
     pub(crate) faults: &'static [Fault],
@@ -49,6 +52,7 @@ pub(crate) fn rows(clients: Option<usize>, arrival_s: usize) -> Vec<Row> {
         let event = Event {
             viewers: clients.unwrap_or(viewers),
             arrival_s,
+            whole_s: if name == "large" { 10 * arrival_s } else { 0 },
             rates,
             faults,
         };
@@ -74,7 +78,7 @@ pub(crate) fn rows(clients: Option<usize>, arrival_s: usize) -> Vec<Row> {
             100_000,
             large,
             &[KilledGateway, KilledOwner],
-            &[EIGHT],
+            &[EIGHT, EIGHT.by(Program::Centrifugo)],
         )
         .bar("/owner_requests_per_s", EIGHT, Size(200.0))
         .shows(&["/node_requests_per_s"]),
@@ -86,13 +90,15 @@ impl Event {
         let Self {
             viewers,
             arrival_s,
+            whole_s,
             rates,
             faults,
         } = *self;
-        let (seconds, urls) = (
-            CALM_S + faults.len() * AFTER_FAULT_S,
-            servers.urls().join(","),
-        );
+        let faults_s = faults.len() * AFTER_FAULT_S;
+        let seconds = (CALM_S + faults_s).max(whole_s.saturating_sub(arrival_s));
+        // The faults come in the middle of a long event.
+        let calm_s = CALM_S.max((seconds - faults_s) / 2);
+        let urls = servers.urls().join(",");
         let mut bench = servers.tool(&format!(
             "bench room --protocol centrifugo --centrifuge-secret token-secret --channel {ROOM} \
              --viewers {viewers} --arrival {arrival_s} --seconds {seconds} --spread {urls} {rates}"
@@ -103,7 +109,7 @@ impl Event {
             .stderr(Stdio::piped())
             .spawn()?;
         let mut owner_requests_per_s = None;
-        pace(Duration::from_secs((arrival_s + CALM_S) as u64)).await;
+        pace(Duration::from_secs((arrival_s + calm_s) as u64)).await;
         for (turn, fault) in faults.iter().enumerate() {
             cpu_s += cause(*fault, servers).await?;
             let after = Duration::from_secs(AFTER_FAULT_S as u64);
@@ -114,6 +120,7 @@ impl Event {
                 _ => pace(after).await,
             }
         }
+        pace(Duration::from_secs((seconds - calm_s - faults_s) as u64)).await;
         cpu_s += servers.cpu_s()?;
         let ended = bench.wait_with_output().await?;
         ensure!(
@@ -137,6 +144,10 @@ impl Event {
 async fn cause(fault: Fault, servers: &mut Servers) -> Result<f64> {
     let cpu_s = |pid| anyhow::Ok(Usage::of(pid)?.cpu.as_secs_f64());
     let Some(cluster) = &mut servers.cluster else {
+        // Its channels have no owner.
+        if fault == Fault::KilledOwner {
+            return Ok(0.0);
+        }
         ensure!(
             fault == Fault::KilledGateway,
             "Centrifugo can only be killed"
