@@ -1,5 +1,5 @@
 # Builds the image that `make image` builds, for the architecture of this machine:
-#   docker build --tag dunlin:0.3.0 .
+#   docker build --tag dunlin:0.4.0 .
 FROM rust:1.95.0-bookworm AS build
 WORKDIR /source
 COPY . .

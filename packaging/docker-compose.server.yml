@@ -6,7 +6,7 @@ name: dunlin-server
 
 services:
   dunlin:
-    image: ${DUNLIN_IMAGE:-dunlin:0.3.0}
+    image: ${DUNLIN_IMAGE:-dunlin:0.4.0}
     # In a clone, a missing image is built. Elsewhere, load it first.
     build: ..
     pull_policy: missing

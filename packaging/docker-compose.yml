@@ -7,7 +7,7 @@
 name: dunlin
 
 x-dunlin: &dunlin
-  image: ${DUNLIN_IMAGE:-dunlin:0.3.0}
+  image: ${DUNLIN_IMAGE:-dunlin:0.4.0}
   # The service `certs` gets the image for all.
   pull_policy: never
   read_only: true

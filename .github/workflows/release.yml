@@ -1,4 +1,4 @@
-# A tag such as v0.3.0 makes all packages, installs them on both architectures, and drafts a release.
+# A tag such as v0.4.0 makes all packages, installs them on both architectures, and drafts a release.
 # Publishing the draft pushes its image and chart to the registry in the repository's variable REGISTRY.
 name: release
 on:

@@ -86,8 +86,8 @@ async fn leave_channels(gateway: &Dev) -> Result<Vec<AbsentClient>> {
 }
 
 async fn store_app_block_and_jobs(admin: &str) {
-    // Only format 3 can store the last key.
-    let app = format!("apps add stored key={STORED_KEY} members_are_users=true");
+    // The last two keys need the formats 3 and 4.
+    let app = format!("apps add stored key={STORED_KEY} members_are_users=true listed_max=500");
     succeeds(admin, &app).await;
     let block = format!("revoke {BLOCKED_USER} --app app-id --block 24h");
     succeeds(admin, &block).await;

@@ -19,7 +19,7 @@ pub enum Format {
     Two = 2,
     /// The format of version 0.3.0.
     Three = 3,
-    /// The format of new clusters.
+    /// The format of version 0.4.0, and of new clusters.
     Four = 4,
 }
 

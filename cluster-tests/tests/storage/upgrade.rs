@@ -25,7 +25,8 @@ pub(super) fn format_of(version: &str) -> u8 {
     match version {
         "preview" | "0.1.0" => 1,
         "0.2.0" => 2,
-        _ => 3,
+        "0.3.0" => 3,
+        _ => 4,
     }
 }
 

@@ -927,6 +927,23 @@ fn query(what: QueryKind) -> Message {
     }))
 }
 
+#[test]
+fn golden_query_of_format_4() {
+    let query = Query {
+        id: 5,
+        shard: ShardId(9),
+        fence: Fence(4),
+        what: QueryKind::Channel { key: key() },
+        bytes_max: Some(7),
+    };
+    check(
+        &requests(Request::Query(query)),
+        expect![
+            "0181a872657175657374739392a467772d3107029181a571756572799505090481a76368616e6e656c9192a66170702d6964a4726f6f6d07"
+        ],
+    );
+}
+
 fn queried(told: QueryAnswer) -> Message {
     replies(Reply::Queried {
         id: 5,
