@@ -1,6 +1,9 @@
 //! Shell: the [budget](crate::core::memory) that the workers, the edge, the HTTP server and the ledgers
 //! share. Each adds its bytes to one sum. Beyond the budget only small inputs are read, and one task
 //! closes the largest connections. Closing needs no room, so this cannot deadlock.
+//!
+//! Replays and member lists that were requested earlier keep arriving meanwhile. So when the sum is a
+//! sixteenth beyond the limit, each worker also closes its own largest clients, by as much as it grows.
 
 mod process;
 

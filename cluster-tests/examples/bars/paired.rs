@@ -1,5 +1,8 @@
 //! Compares the CPU time of two builds in one cluster. Separate runs drift by 20%, but here the drift
 //! hits both builds at once.
+//!
+//! The builds swap places once in each run. The result resolves about 3% for processes that are busy.
+//! It does not show a saving that both nodes share, such as fewer messages between them.
 
 use std::fs;
 

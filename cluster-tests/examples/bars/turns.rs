@@ -1,4 +1,8 @@
 //! The variants of a row run in turns, each time with new servers. Bars apply to their medians.
+//!
+//! In a comparison, the *noise* is the usual factor between two runs of one program. A median may be
+//! worse by 5%, or by the noise if that is more. `NOISY` marks a worse median within a noise of over
+//! 20%; use more runs then.
 
 use std::collections::BTreeMap;
 use std::fs::File;

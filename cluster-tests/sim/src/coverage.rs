@@ -1,4 +1,8 @@
 //! Counts what has happened in runs. A promise about clients that receive nothing holds trivially.
+//!
+//! The 400 seeds of `make nightly` and the saved scenarios must reach every case together, and so must
+//! a sweep of 2,000 seeds. The flag `--save CASE` of the example `sim` finds a small scenario for a
+//! case.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 

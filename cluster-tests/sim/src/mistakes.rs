@@ -2,6 +2,9 @@
 //!
 //! Each one changes the inputs or effects of a core, or a message on its way. The product
 //! has no switch for any of them.
+//!
+//! Each must be found within 200 seeds, in worlds that have the features and faults that it needs. A
+//! saved seed is tried first. `make sim MISTAKE=NoTailBeat` shows how often ordinary worlds find one.
 
 pub(crate) mod leading;
 mod losing;

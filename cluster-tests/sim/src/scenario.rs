@@ -1,5 +1,8 @@
 //! A world as data. A scenario is drawn from a seed, and can be printed, saved and read again. The
 //! same scenario always gives exactly the same run.
+//!
+//! Every choice has its own draw. A test requires every pair of choices, except for a list of
+//! impossible ones.
 
 pub mod choices;
 mod draw;

@@ -1,5 +1,9 @@
 //! A cluster of real processes, whose settings and overlapping faults are drawn from `SEED`.
 //! `make chaos` runs new seeds.
+//!
+//! `dunlin verify` judges each namespace. A gap is allowed only if a round destroys one copy and harms
+//! a second node. Each connection of Mastodon must receive consecutive events, or be closed. Its gaps
+//! are errors only in a round whose single fault is a planned stop.
 #![expect(clippy::disallowed_methods, reason = "shell: reads the seed")]
 
 mod plan;

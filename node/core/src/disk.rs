@@ -10,6 +10,10 @@
 //! [`Record::Begin`], which replaces any earlier copy. [`mod@format`] has the bytes,
 //! [`recovery`] turns them into shards again, [`claims`] decides which of these a node gets back,
 //! and [`compaction`] decides when the log is rewritten.
+//!
+//! A full node records the first offset that each evicted channel keeps. A start repeats these
+//! evictions, so it needs no more memory than the process before it. An age in place of the offset
+//! would depend on the wall clock, which can jump.
 
 pub mod claims;
 pub mod compaction;

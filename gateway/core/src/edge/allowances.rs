@@ -9,6 +9,9 @@
 //!    to it, because both come from one shard. If a size arrives instead, the content was lost.
 //!
 //! The allowances bound what beats, leases and acknowledgements can wait behind on the bus.
+//!
+//! At 1 MB/s, that is about a second. The price is a second round trip for each answer with content. A
+//! window counted in requests could hold only two, because each may bring 400 KiB.
 
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;

@@ -9,6 +9,9 @@
 //!
 //! Unlike interest, members need no digest in beats: each statement is repeated until it is
 //! answered, and its result is replicated.
+//!
+//! While a crowd comes and goes, a restatement takes half of the gateway's requests. Otherwise it would
+//! not advance, and the list would lack the earlier members.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;

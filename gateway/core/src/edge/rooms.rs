@@ -3,6 +3,10 @@
 //! After a refusal, the owner gets one join a second for that channel, until it accepts one. Other
 //! members are counted at once, so the owner's work does not grow with them. These tries go to the
 //! *candidates* first: counted members that [can be listed later](Promotion).
+//!
+//! A user whom the list has is always passed on, so that a reload keeps its place. After a restart,
+//! users that webhooks have reported keep their places for 20 s. So a gateway that is refused a place
+//! which it sees as free asks for each member.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -18,6 +18,9 @@
 //! it still has them. Its former standby cannot take over, because the node may have continued
 //! alone. Gossip would delay every such shard by seconds, and asking the voters would be one more
 //! round that can fail.
+//!
+//! Until another node leads, a leader that is cut off proposes only what admits a node, because a
+//! restarted node sends no beats before it has registered.
 
 pub mod bus;
 pub mod judge;

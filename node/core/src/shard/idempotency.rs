@@ -8,6 +8,10 @@
 //!
 //! No key is forgotten early. When there is no room for another one, publishes with a
 //! new key are refused. The publisher can wait, or publish without a key.
+//!
+//! The log omits the keys of channels that are not durable. A key names only an epoch, so the owner
+//! cannot tell that for a channel without history and subscribers, and keeps its key. A log that 0.2.0
+//! has written can have the keys of all channels.
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};

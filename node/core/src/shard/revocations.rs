@@ -3,6 +3,9 @@
 //! They are apart from the channels, so that nothing that ends a channel's state ends them, and they
 //! are replicated whatever its namespace says. None is dropped early: at the limit, the owner refuses
 //! further users.
+//!
+//! Each is sent with its remaining lifetime, because the clocks of machines differ. Revisions of
+//! different owners are unrelated, so a gateway sends a new owner a digest of its copy.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -7,6 +7,10 @@
 //!
 //! Positions decide where they can. Times come from the clocks of different gateways, so they decide
 //! only for a message that has left the history, and with a margin.
+//!
+//! Such a message counts as written if the user was subscribed without a gap at that time, and nothing
+//! is left in the queue. In a cluster, the subscription must have begun 5 s earlier, and have lasted 12
+//! s longer. After an outage, a later message must also have been written.
 
 use std::collections::BTreeSet;
 

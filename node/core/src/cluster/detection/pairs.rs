@@ -2,6 +2,9 @@
 //!
 //! A lapsed lease does not show which of its two nodes is slow, so only the other pairs can tell. If
 //! all nodes are equally far apart, or only one path is broken, no node is to blame.
+//!
+//! The leader promotes the standbys of a blamed node at once. It refuses that node's proposals to drop
+//! healthy standbys, which are about to replace it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
