@@ -40,12 +40,14 @@ finish() { # under load, with a large room: two upgrades from OLDER, their rollb
     older_chart
     credentials
     delivers
+    local servers
+    servers=$(nats_servers)
     enter room --url "$(service)" --channel presence-room --rate 2 --reconnect-every 0s --sockets 0 --streams 0 --centrifuge 1000
     leads_to() { # VERSION COMMAND...
         "${@:2}" --timeout 10m
         settled
         runs "$1" || fail "not all pods run $1"
-        is 1 nats_servers || fail "the release has had one NATS server, and now has $(nats_servers)"
+        is "$servers" nats_servers || fail "the release has had $servers NATS servers, and now has $(nats_servers)"
         say "  all pods run $1"
     }
     back_and_forth() {

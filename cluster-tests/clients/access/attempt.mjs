@@ -8,6 +8,7 @@ const ALL = { subscribe: ["*"], publish: ["*"], client_events: ["*"] };
 /** With `IS_0_2_0`, the server is that release. With `HAS_OLDER_NODES`, only its nodes are. */
 export const isOlder = Boolean(process.env.IS_0_2_0);
 export const isBeforeFormat3 = isOlder || Boolean(process.env.HAS_OLDER_NODES);
+export const isBeforeRooms = Boolean(process.env.IS_BEFORE_0_4_0);
 export const USER_PREFIX = "#server-to-user-";
 
 export function appOf(id) {

@@ -6,7 +6,7 @@
 //
 // `cannot` names why a way refuses a cell that the table may allow. It is tried all the same.
 
-import { isBeforeFormat3, isOlder } from "./attempt.mjs";
+import { isBeforeFormat3, isBeforeRooms, isOlder } from "./attempt.mjs";
 import { CentrifugeWire, Wire, http, signed } from "./wire.mjs";
 
 const isOfCentrifuge = (credential) => credential.startsWith("c-");
@@ -41,7 +41,7 @@ const eventStream = {
   routes: ["/app/{key}/sse"],
   tries: ({ credential, action }) => isOfKey(credential) && !isSigned(credential) && ["subscribe", "resume", "rewind"].includes(action),
   cannot: ({ channel, credential, owner }) =>
-    (channel.startsWith("presence-") && (isOlder || !channel.startsWith("presence-count")) && "it is never a listed member") || (isInvalid(credential) && "it refuses an invalid token also for an open channel") || (isOlder && owner && "0.2.0 has no users here"),
+    (channel.startsWith("presence-") && (isBeforeRooms || !channel.startsWith("presence-count")) && "it is never a listed member") || (isInvalid(credential) && "it refuses an invalid token also for an open channel") || (isOlder && owner && "0.2.0 has no users here"),
   async listen(attempt, past) {
     const { app, channel, token, action } = attempt;
     const query = new URLSearchParams({ channel, ...(token && { token }), ...(past && (action === "rewind" ? { rewind: 5 } : { last_event_id: position(past) })) });

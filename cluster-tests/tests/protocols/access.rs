@@ -63,6 +63,15 @@ async fn is_0_2_0(program: &Path) -> Result<&'static str> {
     Ok(if format == 2 { "1" } else { "" })
 }
 
+/// The variables that tell the tests which version serves their clients.
+async fn version_of(program: &Path) -> Result<[(&'static str, &'static str); 2]> {
+    let is_before_0_4_0 = format_of_program(program).await? < 4;
+    Ok([
+        ("IS_0_2_0", is_0_2_0(program).await?),
+        ("IS_BEFORE_0_4_0", if is_before_0_4_0 { "1" } else { "" }),
+    ])
+}
+
 /// The earlier version, for a test that needs the flaws of 0.2.0.
 async fn version_0_2_0_or_skip() -> Result<Option<PathBuf>> {
     match older_or_skip() {
@@ -134,7 +143,7 @@ async fn in_a_cluster_of(programs: Programs<'_>, apps: &str, files: &[&str]) -> 
         .await?;
     cluster.protected().await;
     let gateways = ["c1", "c2"].map(|name| cluster.gateway(name));
-    let places = [
+    let mut places = vec![
         ("DUNLIN_URL", gateways[0].url()),
         ("DUNLIN_URLS", gateways.map(Dev::url).join(",")),
         ("DUNLIN_ADMIN", cluster.node("n1").admin.clone()),
@@ -152,9 +161,10 @@ async fn in_a_cluster_of(programs: Programs<'_>, apps: &str, files: &[&str]) -> 
             "HAS_OLDER_NODES",
             is_0_2_0(older.unwrap_or(binary())).await?.into(),
         ),
-        ("IS_0_2_0", is_0_2_0(programs.gateways).await?.into()),
         ("SHARE", if is_soak() { "" } else { "1" }.into()),
     ];
+    let version = version_of(programs.gateways).await?;
+    places.extend(version.map(|(name, value)| (name, value.into())));
     for file in files {
         run_node_test(file, &places, || gateways.map(|it| it.log()).concat()).await?;
     }
@@ -231,7 +241,7 @@ async fn only_the_marked_cells_differ_from_those_of_the_earlier_version() -> Res
     let Some(older) = older_or_skip() else {
         return Ok(());
     };
-    let version = [("IS_0_2_0", is_0_2_0(&older).await?)];
+    let version = version_of(&older).await?;
     table_in_a_server(&older, &version).await?;
     table_in_dev(&older, &version).await
 }

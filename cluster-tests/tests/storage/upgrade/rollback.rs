@@ -60,16 +60,17 @@ async fn carries_load(admin: &str) -> Result<()> {
     Ok(())
 }
 
-/// Many small channels, and the room.
-async fn start_loads(urls: &[String]) -> Result<[Verify; 2]> {
-    let room = Verify::start_in_room(urls, ROOM).await?;
-    Ok([
-        room,
-        Verify::start_at(urls, Load::of_this_run(), &[]).await?,
-    ])
+/// Many small channels, and the room. Its members speak Centrifuge, which format 1 does not serve.
+async fn start_loads(origin: Origin, urls: &[String]) -> Result<Vec<Verify>> {
+    let mut loads = Vec::new();
+    if matches!(origin, Origin::Empty) {
+        loads.push(Verify::start_in_room(urls, ROOM).await?);
+    }
+    loads.push(Verify::start_at(urls, Load::of_this_run(), &[]).await?);
+    Ok(loads)
 }
 
-async fn nothing_is_lost(loads: [Verify; 2]) -> Result<()> {
+async fn nothing_is_lost(loads: Vec<Verify>) -> Result<()> {
     for verify in loads {
         let verdict = verify.judge().await?;
         println!("{}", verdict.report);
@@ -121,7 +122,7 @@ async fn cluster_goes_back_and_forth(origin: Origin, node_arguments: &[&str]) ->
     }
     cluster.ready().await;
     cluster.protected().await;
-    let loads = start_loads(&GATEWAYS.map(|name| cluster.gateway(name).url())).await?;
+    let loads = start_loads(origin, &GATEWAYS.map(|name| cluster.gateway(name).url())).await?;
     carries_load(&cluster.node("n1").admin).await?;
     for program in [binary(), &older, binary()] {
         roll_out(&mut cluster, program, node_arguments).await?;
@@ -171,7 +172,7 @@ async fn server_goes_back_and_forth(origin: Origin, config: &str) -> Result<()> 
         start(program).await
     };
     let mut server = start(&older).await?;
-    let loads = start_loads(&[server.url()]).await?;
+    let loads = start_loads(origin, &[server.url()]).await?;
     for program in [binary(), &older, binary()] {
         server = restart(server, program).await?;
     }
