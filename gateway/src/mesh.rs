@@ -399,9 +399,15 @@ impl Mesh {
                     self.output.metrics.mesh.shared_followed.inc_by(followed);
                     self.output.metrics.mesh.shared_other.inc_by(other);
                 }
-                Effect::Silence { node, silent } => {
-                    if silent {
+                Effect::Silence {
+                    node,
+                    silent,
+                    is_awaited,
+                } => {
+                    if is_awaited {
                         tracing::warn!(%node, "the node is silent: no batch and no beat for 2 s");
+                    } else if silent {
+                        tracing::info!(%node, "the node is silent, and owns no shard");
                     } else {
                         tracing::info!(%node, "the node sends again");
                         self.suspect_loss();

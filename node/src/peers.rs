@@ -440,6 +440,9 @@ impl Peers {
             tokio::spawn(async move {
                 match incoming.await {
                     Ok(connection) => peers.serve_connection(connection, datagrams).await,
+                    // A node that has just started receives the attempts that others have given up.
+                    Err(quinn::ConnectionError::ConnectionClosed(close))
+                        if close.error_code == quinn::TransportErrorCode::APPLICATION_ERROR => {}
                     Err(error) => {
                         let reason = tls::explain_handshake(&error);
                         if peers.should_log(from, &reason) {

@@ -107,6 +107,15 @@ async fn starts_stops_and_crashes_of_gateways_are_reported_with_their_losses() -
     }
     let missed = get(&admin, "/admin/overview").await?.json()["missed"]["now"].clone();
     assert_eq!(missed, 12);
+    let log = cluster.node("n1").log();
+    let warnings = Vec::from_iter(
+        log.lines()
+            .filter(|line| line.contains("declared dead and")),
+    );
+    assert!(
+        matches!(warnings[..], [only] if only.contains("WARN") && only.contains("g1")),
+        "{warnings:?}"
+    );
     Ok(())
 }
 

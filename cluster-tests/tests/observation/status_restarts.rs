@@ -63,6 +63,12 @@ async fn a_rolling_restart_raises_no_alarming_headline() -> Result<()> {
     }
     headlines.retain(|headline| !CALM.iter().any(|calm| headline.contains(calm)));
     assert_eq!(headlines, BTreeSet::new());
+    let mut logs = String::from_iter(cluster.nodes.values().map(|node| node.log()));
+    logs.extend(cluster.gateways.values().map(|gateway| gateway.log()));
+    for alarm in ["is silent", "rejected a connection", "declared dead"] {
+        let warns = |line: &&str| line.contains("WARN") && line.contains(alarm);
+        assert_eq!(logs.lines().find(warns), None);
+    }
     Ok(())
 }
 

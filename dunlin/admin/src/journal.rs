@@ -9,7 +9,7 @@ use std::time::Duration;
 pub use admin_core::events::journal::Absence;
 use admin_core::events::journal::{Journal, Observation, Recorder};
 use admin_core::status::cluster_view::leads;
-use admin_core::wire::entry::Entry;
+use admin_core::wire::entry::{Entry, EventDetails};
 use admin_core::wire::messages::AdminMessage;
 use node::Membership;
 use proto::id::{NodeId, NodeRef};
@@ -142,6 +142,7 @@ pub async fn record(admin: Admin, membership: Arc<Membership>, me: NodeRef, mut 
                         .unwrap_or_else(PoisonError::into_inner)
                         .declare_dead(gateway)
                 })
+                .inspect(log_failed_gateway)
                 .collect(),
             has_bus,
         };
@@ -153,6 +154,13 @@ pub async fn record(admin: Admin, membership: Arc<Membership>, me: NodeRef, mut 
         if let Ok(Err(_)) = timeout(PERIOD, snapshots.changed()).await {
             return;
         }
+    }
+}
+
+/// Only the roster can tell a gateway that has failed from one that has stopped as planned.
+fn log_failed_gateway(event: &EventDetails) {
+    if let EventDetails::Gateway { gateway, .. } = event {
+        tracing::warn!(gateway = %gateway.id, "the gateway is silent, and has announced no stop: it is declared dead and its subscriptions are dropped; if it is alive, it continues with a new incarnation");
     }
 }
 

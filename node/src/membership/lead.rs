@@ -160,7 +160,7 @@ fn log(decision: &Decision, cluster: &Cluster) {
         Decision::GatewaysGone(gateways) => {
             for gateway in gateways {
                 let (id, incarnation) = (&gateway.id, gateway.incarnation.0);
-                tracing::warn!(gateway = %id, incarnation, "most nodes have received nothing from this gateway for 2 s: it is declared dead and its subscriptions are dropped; if it is alive, it continues with a new incarnation");
+                tracing::info!(gateway = %id, incarnation, "most nodes have received nothing from this gateway for 2 s, so it has stopped or failed");
             }
         }
         Decision::Bus(node, true) => {

@@ -89,6 +89,8 @@ pub enum Effect {
         node: NodeId,
         /// Whether it is silent now.
         silent: bool,
+        /// Whether channels wait for it. A node that has stopped as planned owns no shard.
+        is_awaited: bool,
     },
     /// Count: ignored a beat or map of another cluster, or of one with other shards.
     Stranger {

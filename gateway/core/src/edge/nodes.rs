@@ -114,6 +114,7 @@ impl Nodes {
             effects.push(Effect::Silence {
                 node: id.clone(),
                 silent: false,
+                is_awaited: false,
             });
         }
     }
@@ -121,17 +122,19 @@ impl Nodes {
     /// Reports nodes that have become silent, and forgets those that have been for a long time.
     pub(super) fn tick(&mut self, now: Timestamp, owners: &Owners, effects: &mut Vec<Effect>) {
         self.heard.retain(|id, node| {
+            let is_owner = || owners.iter().any(|route| route.owner.id == *id);
             if !node.is_silent && now.since(node.signed_at) >= SILENT {
                 node.is_silent = true;
                 node.forget_at = node.signed_at + FORGET;
                 effects.push(Effect::Silence {
                     node: id.clone(),
                     silent: true,
+                    is_awaited: is_owner(),
                 });
             } else if node.is_silent && node.forget_at <= now {
                 node.forget_at = now + FORGET;
                 // Owners stay, because the last number of their link is needed.
-                if !owners.iter().any(|route| route.owner.id == *id) {
+                if !is_owner() {
                     self.adrift
                         .extend(std::mem::take(&mut node.incoming).into_waiting());
                     return false;

@@ -95,7 +95,8 @@ struct Bench {
     effects: Vec<Effect>,
     beats: Vec<GatewayBeat>,
     digests: Vec<(NodeId, GatewayBeat)>,
-    silences: Vec<(NodeId, bool)>,
+    /// Whether a node is silent, and whether it is awaited.
+    silences: Vec<(bool, bool)>,
 }
 
 impl Bench {
@@ -117,7 +118,9 @@ impl Bench {
             match effect {
                 Effect::Beat(beat) => self.beats.push(beat),
                 Effect::Digests(owner, beat) => self.digests.push((owner, beat)),
-                Effect::Silence { node, silent } => self.silences.push((node, silent)),
+                Effect::Silence {
+                    silent, is_awaited, ..
+                } => self.silences.push((silent, is_awaited)),
                 effect => self.effects.push(effect),
             }
         }

@@ -258,10 +258,7 @@ fn a_node_that_restarts_leaves_no_channel_waiting() {
 #[test]
 fn a_silent_node_is_noticed_once_and_so_is_its_return_with_its_gap() {
     let mut bench = Bench::new();
-    let said = |bench: &mut Bench| -> Vec<bool> {
-        let said = std::mem::take(&mut bench.silences);
-        said.into_iter().map(|(_, silent)| silent).collect()
-    };
+    let said = |bench: &mut Bench| std::mem::take(&mut bench.silences);
     bench.beat(0, node("a"), 1);
     // Replies do not count, because they take another way than the link.
     let left = Reply::Left {
@@ -274,7 +271,7 @@ fn a_silent_node_is_noticed_once_and_so_is_its_return_with_its_gap() {
     bench.tell(2_000, Input::Tick);
     assert_eq!(
         (said(&mut bench), bench.edge.silent_nodes()),
-        (vec![true], 1)
+        (vec![(true, true)], 1)
     );
     bench.asked(2_020, 30_000);
     assert!(said(&mut bench).is_empty(), "once");
@@ -283,7 +280,7 @@ fn a_silent_node_is_noticed_once_and_so_is_its_return_with_its_gap() {
     assert_eq!(effects, [gap(3), to_a(ask(1, 3))]);
     assert_eq!(
         (said(&mut bench), bench.edge.silent_nodes()),
-        (vec![false], 0)
+        (vec![(false, false)], 0)
     );
     bench.reply(
         30_010,
@@ -296,7 +293,7 @@ fn a_silent_node_is_noticed_once_and_so_is_its_return_with_its_gap() {
     bench.tell(32_000, Input::Tick);
     bench.beat(32_010, node("a"), 1);
     bench.beat(32_500, node("a"), 1);
-    assert_eq!(said(&mut bench), [true, false]);
+    assert_eq!(said(&mut bench), [(true, true), (false, false)]);
 }
 
 #[test]
