@@ -183,19 +183,19 @@ impl From<Refusal> for Problem {
         let (code, message) = match (refusal.of, refusal.limiter) {
             (LimitOwner::Address, Limiter::Connections) => (
                 ErrorCode::RateLimited,
-                "this address has reached its maximum number of connections",
+                "this address has reached its maximum number of connections (connections_per_ip_max)",
             ),
             (LimitOwner::Address, _) => (
                 ErrorCode::RateLimited,
-                "too many new connections from this address",
+                "too many new connections from this address (connects_per_ip_per_s)",
             ),
             (LimitOwner::App, Limiter::Connections) => (
                 ErrorCode::OverQuota,
-                "the app has reached its maximum number of connections",
+                "the app has reached its maximum number of connections (connections_max)",
             ),
             (LimitOwner::App, _) => (
                 ErrorCode::RateLimited,
-                "too many new connections to this app",
+                "too many new connections to this app (connects_per_s)",
             ),
             (LimitOwner::Gateway, _) => (
                 ErrorCode::OverCapacity,

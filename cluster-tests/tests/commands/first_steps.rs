@@ -79,7 +79,7 @@ async fn init_writes_a_private_file_with_a_fresh_secret_and_replaces_none() -> R
     // The settings in its comments are valid where they stand.
     let replaced = |line: &&str| line.starts_with("listen") || line.starts_with("trusted_proxies");
     let lines = text.lines().filter(|line| !replaced(line));
-    let settings = lines.filter(|line| line.contains(" = ") || line.contains("[["));
+    let settings = lines.filter(|line| line.contains(" = ") || line.ends_with(']'));
     let settings = Vec::from_iter(settings.map(|line| line.trim_start_matches("# ")));
     folder.file("all.toml", &settings.join("\n"))?;
     let printed = run_in(&folder, "config server --config all.toml").await?;

@@ -27,7 +27,7 @@ kinds!(
         Impact::Risk,
         Depth::Cause,
         "Many requests exceed a limit",
-        "Raise the limit, or find the caller that exceeds it.",
+        "`dunlin inspect errors` names the limit. Raise it, or find the caller that exceeds it.",
     );
     /// No request of one kind succeeds.
     pub const REQUESTS_ALL_REFUSED: &Kind = &Kind::plain(

@@ -82,8 +82,7 @@ impl Sum {
         runs.causes(&BTreeMap::new())
     }
 
-    /// All requests of one app and operation. Those without an app are compared with all requests, and so
-    /// are the rare other requests of an app with all of its own.
+    /// All requests of one operation, of one app or of all. [`Operation::Request`] stands for all operations.
     fn all(&self, app: Option<&AppId>, operation: Operation) -> u64 {
         let first = (
             app.cloned(),
@@ -92,11 +91,9 @@ impl Sum {
         );
         let rows = self.total.range(first..);
         let rows = rows.take_while(|((of, ..), _)| app.is_none() || of.as_ref() == app);
-        rows.filter(|((_, its, _), _)| {
-            *its == operation || operation == Operation::Request || app.is_none()
-        })
-        .map(|(_, number)| number)
-        .sum()
+        rows.filter(|((_, its, _), _)| *its == operation || operation == Operation::Request)
+            .map(|(_, number)| number)
+            .sum()
     }
 }
 
@@ -142,12 +139,12 @@ impl Outcomes {
         let mut causes: BTreeMap<String, String> = BTreeMap::new();
         for ((app, operation), mut reasons) in groups {
             let affected: u64 = reasons.iter().map(|(number, _)| number).sum();
-            let all = sum.all(app, operation);
-            // Strangers with a wrong key count only if they are most of the callers.
-            let one_in = if app.is_none() && verdict != Verdict::Failed {
-                2
-            } else {
-                one_in
+            let (all, one_in) = match (app, verdict) {
+                // Strangers with a wrong key count only if they are most of the callers.
+                (None, Verdict::Refused) => (sum.all(app, Operation::Request), 2),
+                (None, Verdict::Failed) => (sum.all(app, Operation::Request), one_in),
+                // The rate of an address is checked before the app is known.
+                _ => (sum.all(app, operation), one_in),
             };
             if affected < least || affected * one_in < all {
                 continue;
@@ -374,6 +371,24 @@ mod tests {
         outcomes.add(Timestamp(10_000), Tally::default(), |_| 0);
         assert_eq!(outcomes.causes(Verdict::Failed), BTreeMap::new());
         assert_eq!(outcomes.rows(), []);
+    }
+
+    #[test]
+    fn a_crowd_that_the_rate_of_its_address_holds_back_is_not_hidden_by_those_that_are_served() {
+        let mut outcomes = Outcomes::default();
+        let shop = || "shop".parse().ok();
+        let limited = ErrorCode::RateLimited.into();
+        let rows = [
+            ((None, Operation::Connect, limited), 900),
+            ((shop(), Operation::Connect, Outcome::ACCEPTED), 1_100),
+            ((shop(), Operation::Publish, Outcome::ACCEPTED), 50_000),
+        ];
+        outcomes.add(Timestamp(0), tally_of(rows.into_iter()), |_| 1_100);
+        let cause = "900 of 2,000 connections in the last minute (rate_limited)";
+        assert_eq!(
+            outcomes.causes(Verdict::Limited),
+            [(String::new(), cause.into())].into()
+        );
     }
 
     #[test]

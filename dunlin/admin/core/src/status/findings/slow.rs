@@ -122,7 +122,8 @@ pub(super) fn slow(seen: &ClusterView<'_>, members: &Members, problems: &[Proble
     }
     let (names, delay) = gateways(seen);
     if !names.is_empty() {
-        return bad(&names, of_gateways, takes(&names, "gateway", delay));
+        let why = takes(&names, "gateway", delay) + " Check the CPU there, or add gateways.";
+        return bad(&names, of_gateways, why);
     }
     let unheard = seen.owing_stats(members);
     if !unheard.is_empty() {
