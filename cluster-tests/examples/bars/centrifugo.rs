@@ -59,6 +59,8 @@ pub(crate) fn allow_rooms(config: &mut Value) {
         "allow_presence_for_subscriber": true,
         "allow_history_for_subscriber": true,
     });
+    // Otherwise each question for the count reads all members.
+    config["engine"]["redis"]["presence_user_mapping"] = true.into();
 }
 
 /// A running server, which ends when this is dropped.

@@ -89,6 +89,10 @@ pub(crate) async fn run(rows: &[Row], runs: usize, file: &str) -> Result<bool> {
                 report["variant"] = label.into();
                 writeln!(kept, "{report}")?;
                 for figure in &row.figures {
+                    // Centrifugo has no figures about owners and nodes.
+                    if variant.program == Program::Centrifugo && report.pointer(figure).is_none() {
+                        continue;
+                    }
                     let runs = values.entry((*figure, variant)).or_default();
                     runs.push(number(&report, figure)?);
                 }
