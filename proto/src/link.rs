@@ -7,7 +7,7 @@
 //!     │── batch 1..4 ───────────────────────────────▶│ next = 4
 //!     │── batch 4..9 ──────── lost                   │
 //!     │── batch 9..10 ──────────────────────────────▶│ hole 4..9; 9 is handed over
-//!     │◀──────────────────────────── repair? 4..9 ───│ again after 200 ms, 3 times
+//!     │◀──────────────────────────── repair? 4..9 ───│ after 200 ms only 8, 3 times
 //!   ring: 6..10                                      │
 //!     │── unrepairable below 6 ─────────────────────▶│ 4 and 5 are given up
 //!     │── repair 6..9, paced ───────────────────────▶│ handed over, late

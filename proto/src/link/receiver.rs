@@ -157,9 +157,16 @@ impl Receiver {
                 due.lost.push(hole.span());
                 return false;
             }
+            // The first answer may only be late, and copies of it would multiply the backlog of the bus.
+            // The last entry arrives behind it, and so shows what is really lost.
+            let first = if hole.asks > 0 {
+                hole.end - 1
+            } else {
+                hole.first
+            };
             hole.asks += 1;
             hole.due = now + ASK_AGAIN;
-            due.ask.push(hole.span());
+            due.ask.push(Hole { first, ..*hole }.span());
             true
         });
         due
@@ -186,8 +193,11 @@ impl Receiver {
     fn fill(&mut self, now: Timestamp, first: u64, end: u64, fresh: &mut Vec<Range<usize>>) {
         let mut at = self.holes.partition_point(|hole| hole.end <= first);
         while let Some(hole) = self.holes.get(at).copied().filter(|hole| hole.first < end) {
+            // Repairs come in order, so this part is not on its way any more.
             let before = Hole {
                 end: hole.end.min(first),
+                due: now,
+                asks: 0,
                 ..hole
             };
             let after = Hole {

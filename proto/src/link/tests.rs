@@ -138,6 +138,18 @@ fn a_hole_is_asked_for_four_times_and_then_given_up() {
     assert_eq!(take(&mut receiver, 900, &batch(1, 3)), (vec![], 0));
 }
 
+#[test]
+fn a_late_repair_is_not_asked_for_twice_and_a_lost_one_is() {
+    let mut receiver = Receiver::default();
+    take(&mut receiver, 0, &batch(101, 1));
+    assert_eq!(asked(&mut receiver, 0), [span(1, 100)]);
+    assert_eq!(asked(&mut receiver, 200), [span(100, 1)]);
+    take(&mut receiver, 210, &batch(1, 40));
+    assert_eq!(asked(&mut receiver, 210), []);
+    take(&mut receiver, 220, &batch(100, 1));
+    assert_eq!(asked(&mut receiver, 220), [span(41, 59)]);
+}
+
 /// The sender paces repairs, and more entries may be missing than it sends in a second.
 #[test]
 fn repair_in_progress_is_awaited_for_a_limited_time() {

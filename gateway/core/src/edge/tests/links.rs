@@ -145,7 +145,7 @@ fn a_repair_that_does_not_come_is_asked_for_again_and_then_positions_are() {
     let early = bench.entry("c", FENCE, 6);
     bench.piece(0, 3, &[early]);
     let asked = bench.asked(20, 800);
-    assert_eq!(asked, [200, 400, 600].map(|at| (at, ask(1, 2))));
+    assert_eq!(asked, [200, 400, 600].map(|at| (at, ask(2, 1))));
     assert_eq!(bench.tell(800, Input::Tick)[0], fallback(2));
     let asked: Vec<(u64, Request)> = requests(&bench.effects)
         .into_iter()
@@ -177,7 +177,7 @@ fn only_entries_that_left_the_ring_are_requested_by_position() {
     assert_eq!(effects, [fallback(2)]);
     let asked = bench.asked(20, 40);
     assert_eq!(joins(&asked), [("c".into(), Since::Delivered(at(4)))]);
-    assert_eq!(bench.tell(200, Input::Tick), [to_a(ask(3, 2))]);
+    assert_eq!(bench.tell(200, Input::Tick), [to_a(ask(4, 1))]);
     // A repeated answer changes nothing.
     let again = Reply::Unrepairable {
         below: 3,
