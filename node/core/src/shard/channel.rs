@@ -234,6 +234,16 @@ impl Channel {
             bytes_max,
         );
         match past {
+            // A gateway gives this gap to all its clients before `earliest`, so that must not pass
+            // entries which they can do without.
+            Past::Expired if audience == Audience::Client => {
+                let gap = Gap {
+                    reason: GapReason::Expired,
+                    earliest: Offset(self.history.skipped(self.head).start),
+                    latest: head,
+                };
+                (head, MissedPublications::Gap(gap))
+            }
             Past::Expired => gap(GapReason::Expired, self.head),
             Past::Publications(publications) => {
                 (head, MissedPublications::Publications(publications))

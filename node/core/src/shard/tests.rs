@@ -14,8 +14,7 @@ use super::channels::{CHANNELS_MAX, REPAIR_BYTES_MAX};
 use super::idempotency;
 use super::*;
 use crate::budget::Usage;
-use proto::content::Content;
-use proto::content::Publisher;
+use proto::content::{Content, Keeping, Publisher};
 use proto::id::Incarnation;
 use proto::message::{
     Digest, Idempotency, Join, Joined, Leave, Publish, Query, QueryAnswer, QueryKind, RestateEnd,
@@ -311,6 +310,30 @@ fn missing_publications_are_a_gap_with_its_reason() {
     };
     // A client with an earlier epoch gets everything of this one.
     assert_eq!(reason(4, other), (GapReason::NewEpoch, 4, 3));
+}
+
+#[test]
+fn the_gap_of_one_client_does_not_include_a_cursor_that_can_resume() {
+    let mut shard = shard();
+    let start = joined(ask(&mut shard, 0, gateway(1), join("c", 1, None))).position;
+    for sequence in 1..=3 {
+        let mut request = publish("c", sequence);
+        if let Request::Publish(publish) = &mut request {
+            publish.content = publish.content.clone().with_keeping(Keeping {
+                is_transient: sequence > 1,
+                version: None,
+            });
+        }
+        ask(&mut shard, 0, gateway(1), request);
+    }
+    let later = Timestamp(0) + HistoryLimits::default().age * 2;
+    shard.handle(later, Input::Tick, &mut Vec::new());
+    let mut resume = |version, offset| {
+        let join = join_since("c", version, Since::Cursor(Position { offset, ..start }));
+        ask(&mut shard, later.0, gateway(1), join)
+    };
+    assert_eq!(gap(resume(2, Offset(0))), (GapReason::Expired, 2, 3));
+    assert_eq!(missed(resume(3, Offset(1))), [2, 3]);
 }
 
 /// The repair log covers ten seconds, only for gateways. Clients get what the namespace
