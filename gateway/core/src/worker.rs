@@ -695,7 +695,8 @@ impl<S: io::Write> Worker<S> {
             Task::Unsubscribe(channel, is_repeated) => {
                 if let Some(connection) = clients.connection(client) {
                     let key = connection.key(channel);
-                    presence.exit(channels, client, connection.id(), &key, is_repeated);
+                    let (now, connection) = (clients.now, connection.id());
+                    presence.exit(now, channels, client, connection, &key, is_repeated);
                     channels.unsubscribe(clients, client, &key);
                 }
             }
@@ -708,7 +709,7 @@ impl<S: io::Write> Worker<S> {
             }
             Task::Forbid(key, position) => self.delivery().forbid(client, &key, position),
             Task::CatchUp => channels.catch_up(client),
-            Task::Recount(app) => channels.recount(client, &app),
+            Task::Recount(app) => channels.begin_counting(clients, client, &app),
             Task::Relist => presence.relist(clients, channels, client),
             Task::Schedule => timers.schedule(clients, client),
             Task::Depart(departure) => {

@@ -73,6 +73,10 @@ impl Attachment {
 
     /// The owner has answered the question of the first counted member.
     pub(crate) fn take_counts(&mut self, counts: &ChannelCounts, steps: &mut Vec<Step>) {
+        // A sum that has arrived meanwhile stands: the owner sends only changes of it.
+        if self.presence.as_deref().is_some_and(Presence::has_total) {
+            return;
+        }
         self.set_total(counts.subscribers, false, steps);
         // The owner learns of that member a moment later.
         self.set_total(

@@ -161,6 +161,10 @@ impl Presence {
         self.roster.view().map(|view| view.len() as u32)
     }
 
+    pub(super) fn has_total(&self) -> bool {
+        self.crowd.as_ref().is_some_and(|it| it.total.is_some())
+    }
+
     /// The owner has sent the number of members, of a channel with a list or of one without.
     pub(super) fn set_total(
         &mut self,

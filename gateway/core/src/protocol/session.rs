@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proto::channel::ChannelName;
+use proto::rules::ChannelRules;
 use proto::time::Timestamp;
 
 use super::{Acknowledgement, Activity, Close, Context, Farewell, Notice, Opaque};
@@ -170,6 +171,14 @@ pub enum GetsCached {
     AtStart,
     /// Also when it cannot resume.
     AlsoAfterGap,
+}
+
+impl GetsCached {
+    /// Whether the retained publication follows a subscription that begins with a gap. Counted members
+    /// get it as listed ones do.
+    pub fn follows_gap(self, rules: &ChannelRules<'_>) -> bool {
+        self == Self::AlsoAfterGap || rules.presence.is_some()
+    }
 }
 
 /// How a client is connected.

@@ -265,8 +265,24 @@ impl Channels {
         }
     }
 
+    /// The app of a client has begun to count subscribers. Numbers that are known from an earlier time
+    /// of counting may not change, so no broadcast would bring them.
+    pub(super) fn begin_counting<S: io::Write>(
+        &mut self,
+        clients: &mut Clients<S>,
+        index: ConnectionIndex,
+        app: &App,
+    ) {
+        self.recount(index, app);
+        for (key, _) in self.hub.channels_of(index) {
+            if self.hub.recipient(index, key).is_some() && self.rules(key).presence.is_none() {
+                self.send_count(clients, index, key);
+            }
+        }
+    }
+
     /// The number of subscribers may have changed in all channels of a client.
-    pub(super) fn recount(&mut self, index: ConnectionIndex, app: &App) {
+    fn recount(&mut self, index: ConnectionIndex, app: &App) {
         for (key, _) in self.hub.channels_of(index) {
             self.counting
                 .touch(app, key, &self.namespace_rules.rules(key));

@@ -2,9 +2,11 @@
 //! does not depend on a subscription.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use proto::channel::ChannelKey;
 use proto::presence::User;
+use proto::time::Timestamp;
 
 use crate::memory::MEMBER_BYTES;
 use crate::workers::ConnectionIndex;
@@ -32,10 +34,18 @@ pub(super) enum Way {
     Registered,
     /// Registered, and never listed.
     Attending,
+    /// Its subscription has ended. The edge waits until this time for the next one, unless the client
+    /// unsubscribes or leaves.
+    Interrupted(Timestamp),
 }
 
 impl Membership {
     fn is_registered(&self) -> bool {
+        matches!(self.way, Way::Registered | Way::Attending)
+    }
+
+    /// Whether only this entry shows that the edge has a member. The hub shows the others.
+    fn lacks_subscription(&self) -> bool {
         self.way != Way::Subscribed
     }
 }
@@ -48,6 +58,9 @@ impl Memberships {
         user: &User,
         way: Way,
     ) {
+        self.remove_if(index, |it| {
+            it.key == *key && matches!(it.way, Way::Interrupted(_))
+        });
         let awaited_bytes = usize::from(way == Way::Subscribed) * user.bytes();
         let bytes = MEMBER_BYTES + user.bytes() + awaited_bytes;
         self.bytes += bytes;
@@ -59,6 +72,21 @@ impl Memberships {
             awaited_bytes: awaited_bytes as u32,
             way,
         });
+    }
+
+    /// Keeps an ended membership for the time of its grace.
+    pub(super) fn interrupt(
+        &mut self,
+        now: Timestamp,
+        index: ConnectionIndex,
+        key: &ChannelKey,
+        grace: Duration,
+    ) {
+        self.remove_if(
+            index,
+            |it| matches!(it.way, Way::Interrupted(end) if end < now),
+        );
+        self.insert(index, key, &User::default(), Way::Interrupted(now + grace));
     }
 
     /// The list of the channel has the user now.
@@ -80,30 +108,34 @@ impl Memberships {
         self.of(index).map(|it| (&it.key, it.way))
     }
 
-    /// Returns whether the membership was registered.
+    /// Returns whether the membership was registered or interrupted.
     pub(super) fn remove(&mut self, index: ConnectionIndex, key: &ChannelKey) -> bool {
+        self.remove_if(index, |it| it.key == *key)
+    }
+
+    fn remove_if(&mut self, index: ConnectionIndex, ends: impl Fn(&Membership) -> bool) -> bool {
         let Some(own) = self.by_client.get_mut(&index) else {
             return false;
         };
-        let mut was_registered = false;
-        for ended in own.extract_if(.., |it| it.key == *key) {
+        let mut lacked_subscription = false;
+        for ended in own.extract_if(.., |it| ends(it)) {
             self.bytes -= ended.bytes as usize;
-            was_registered |= ended.is_registered();
+            lacked_subscription |= ended.lacks_subscription();
         }
         if own.is_empty() {
             self.by_client.remove(&index);
         }
-        was_registered
+        lacked_subscription
     }
 
-    /// Returns the channels of the registered memberships.
+    /// Returns the channels of the registered and the interrupted memberships.
     pub(super) fn remove_all(
         &mut self,
         index: ConnectionIndex,
     ) -> impl Iterator<Item = ChannelKey> + use<> {
         self.bytes -= self.bytes_of(index);
         let own = self.by_client.remove(&index).into_iter().flatten();
-        own.filter(Membership::is_registered).map(|it| it.key)
+        own.filter(Membership::lacks_subscription).map(|it| it.key)
     }
 
     pub(super) fn bytes(&self) -> usize {

@@ -12,6 +12,7 @@ use proto::message::MissedPublications;
 use proto::namespace;
 use proto::position::Position;
 use proto::presence::{Member, MemberKind, Places, Promotion, User, Users};
+use proto::time::Timestamp;
 
 use super::beginnings::{Beginning, Past};
 use super::channels::Channels;
@@ -222,7 +223,7 @@ impl Presence {
         for (key, way) in self.memberships.ways(index) {
             let rules = channels.rules(key);
             match way {
-                Way::Subscribed => {}
+                Way::Subscribed | Way::Interrupted(_) => {}
                 Way::Registered => self.changes.push_back(edge::Input::Places {
                     key: key.clone(),
                     places: app.places(&rules),
@@ -261,6 +262,7 @@ impl Presence {
     /// subscribe again, which then causes neither a leave nor a join.
     pub(super) fn exit(
         &mut self,
+        now: Timestamp,
         channels: &Channels,
         index: ConnectionIndex,
         connection: ConnectionId,
@@ -270,6 +272,9 @@ impl Presence {
         if self.memberships.remove(index, key)
             || channels.hub.has(index, key) && channels.rules(key).has_roster()
         {
+            if is_repeated {
+                self.memberships.interrupt(now, index, key, GRACE_OF_ASKED);
+            }
             self.changes.push_back(edge::Input::Exit {
                 key: key.clone(),
                 connection,

@@ -18,7 +18,6 @@ use crate::branches;
 use crate::broadcast::Broadcast;
 use crate::history::Rewound;
 use crate::hub::{Recipient, ResumeBatch, ResumeOutcome, ResumedSubscriber, Role};
-use crate::protocol::GetsCached;
 use crate::step::Resumption;
 use crate::workers::ConnectionIndex;
 
@@ -232,8 +231,6 @@ impl<S: io::Write> Delivery<'_, S> {
     ) {
         let broadcast = [Arc::new(Broadcast::gap(key.clone(), gap))];
         let mut counts = Counts::default();
-        // Counted members get the cached event as listed ones do.
-        let is_room = self.channels.rules(key).presence.is_some();
         for subscriber in subscribers {
             self.clients
                 .count(Count::ResumedWithGap(key.clone(), gap.reason));
@@ -256,7 +253,7 @@ impl<S: io::Write> Delivery<'_, S> {
             let index = subscriber.recipient.connection;
             let open = self.clients.open_mut(index).filter(|_| !subscriber.told);
             let gets_cached = open.map(|open| open.session.profile().gets_cached);
-            if gets_cached.is_some_and(|when| is_room || when == GetsCached::AlsoAfterGap) {
+            if gets_cached.is_some_and(|when| when.follows_gap(&self.channels.rules(key))) {
                 (self.channels).send_kept(self.clients, index, key, gap.latest);
             }
         }

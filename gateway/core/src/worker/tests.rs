@@ -432,6 +432,29 @@ fn an_app_that_begins_to_count_also_counts_connected_clients() {
 }
 
 #[test]
+fn an_app_that_counts_again_sends_the_number_that_has_not_changed() {
+    let mut bench = Bench::new(Slow::Disconnect);
+    let (_, socket) = bench.subscriber();
+    bench.step(Step::Count {
+        workers: Workers::only(WorkerId(0)),
+        position: at(0),
+        count: 7,
+    });
+    bench.run();
+    socket.take(usize::MAX);
+    let mut app = App::new("a".parse().unwrap(), "key", "secret");
+    app.subscription_count = true;
+    (bench.worker).replace_apps(NOW, &Apps::new([app]), &mut bench.effects);
+    bench.tick(NOW);
+    bench.run();
+    let written = socket.take(usize::MAX);
+    assert!(
+        written.contains(r#"{\"subscription_count\":7}"#),
+        "{written}"
+    );
+}
+
+#[test]
 fn a_stream_that_catches_up_receives_no_count() {
     let mut bench = Bench::new(Slow::Gap);
     let (client, socket) = bench.open_stream(

@@ -156,6 +156,29 @@ fn a_page_that_is_reloaded_is_counted_once() {
     assert_eq!(welcomed(effects), [(Some(1), users(&[2]))]);
 }
 
+/// The owner does not send its sum again if the next member makes it right.
+#[test]
+fn a_late_answer_does_not_replace_the_sum() {
+    let mut bench = following();
+    bench.attend(50, 1, 1, None);
+    let count = WorkerCount {
+        count: 1,
+        needs_sum: true,
+    };
+    let counts = vec![(key(ROOM), count)];
+    bench.tell(51, Input::Counts { worker: W, counts });
+    let sum = Reply::Subscribers(Subscribers {
+        shard: ShardId(0),
+        fence: FENCE,
+        key: key(ROOM),
+        count: 4,
+    });
+    bench.reply(55, "a", sum);
+    bench.answer_total(60, 1, 3);
+    let effects = bench.attend(70, 2, 2, None);
+    assert_eq!(welcomed(effects), [(Some(4), users(&[1, 2]))]);
+}
+
 #[test]
 fn two_connections_of_a_user_are_one_in_the_sample() {
     let mut bench = with_member(2);

@@ -19,7 +19,7 @@ use super::expiry::Expiry;
 use super::library::Library;
 use super::messages::{Disconnect, Push, Reply};
 use super::questions::{Answer, Ask, Continuation, Question};
-use super::refusal::Rejection;
+use super::refusal::{self, Rejection};
 use super::subscription::{Origin, Subscription, Subscriptions};
 use super::{Form, Refusal};
 use crate::access::{Caller, Principal, Proof};
@@ -554,8 +554,13 @@ impl Centrifuge {
                     },
                     context,
                 );
-                if let Some(ended) = ended {
-                    self.left(ended, context);
+                match (ended, refusal::channel(&channel)) {
+                    (Some(ended), _) => self.left(ended, context),
+                    // An interrupted subscription may have left a member that waits for its return.
+                    (None, Ok(channel)) if !context.rules(&channel).is_of_user() => {
+                        context.act(Action::Unsubscribe(channel))
+                    }
+                    (None, _) => {}
                 }
                 Ok(())
             }

@@ -159,8 +159,11 @@ impl Session for EventStream {
                 }
                 // A client that resumes does not receive the retained publication. So it must not
                 // have a position before it has that publication.
-                let is_cached_next = acknowledgement.recovered != Some(true)
-                    && context.rules(acknowledgement.channel).is_cache;
+                let rules = context.rules(acknowledgement.channel);
+                let is_cached_next = rules.is_cache
+                    && acknowledgement.recovered.is_none_or(|recovered| {
+                        !recovered && self.profile().gets_cached.follows_gap(&rules)
+                    });
                 if !is_cached_next {
                     self.attached(acknowledgement.channel, context);
                 }

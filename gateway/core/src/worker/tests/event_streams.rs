@@ -1,6 +1,7 @@
 //! The bytes of event streams, with and without chunks.
 
 use proptest::prelude::*;
+use proto::position::{Gap, GapReason};
 
 use super::*;
 use crate::retained::Retained;
@@ -27,6 +28,7 @@ impl Bench {
         self.attach(now, request, kept);
     }
 
+    /// A cursor before the channel's position gets a gap.
     fn attach(&mut self, now: Timestamp, request: Option<edge::Input>, kept: Option<Retained>) {
         let Some(edge::Input::Follow {
             worker,
@@ -46,7 +48,14 @@ impl Bench {
         let resumed = cursor.map(|cursor| Step::Resumed {
             worker,
             cursor,
-            resumption: Resumption::Whole(Vec::new()),
+            resumption: match cursor == at(7) {
+                true => Resumption::Whole(Vec::new()),
+                false => Resumption::Gap(Gap {
+                    reason: GapReason::Expired,
+                    earliest: Offset(8),
+                    latest: at(7),
+                }),
+            },
             changes_after: Offset::ZERO,
         });
         for step in [step].into_iter().chain(resumed) {
@@ -169,12 +178,12 @@ fn a_retained_publication_that_is_ahead_is_no_miss_and_comes_in_its_turn() {
 proptest! {
     /// The channels of a stream and of its user attach in any order, between publications and timeouts.
     #[test]
-    fn the_id_of_a_stream_never_goes_back(first in prop::sample::select(vec!["cache-room", "room"]), kept in prop::option::of(7_u64..9), has_second: bool, has_user: bool, envelope: bool, resumes: bool, turns in prop::collection::vec((0_usize..3, any::<bool>()), 3)) {
+    fn the_id_of_a_stream_never_goes_back(first in prop::sample::select(vec!["cache-room", "room"]), kept in prop::option::of(7_u64..9), has_second: bool, has_user: bool, envelope: bool, cursor in prop::option::of(6_u64..8), turns in prop::collection::vec((0_usize..3, any::<bool>()), 3)) {
         let channels = &[first, "second"][..=usize::from(has_second)];
         let mut bench = Bench::new(Slow::Disconnect);
         let (_, socket) = bench.admit(app(), sse::session(sse::Request {
             channels: channels.iter().map(|name| allowed(name)).collect(),
-            cursor: vec![resumes.then_some(at(7)); channels.len()],
+            cursor: vec![cursor.map(at); channels.len()],
             rewind: None,
             user: has_user.then(|| (proto::channel::ChannelName::of_user("ann").unwrap(), 0)),
             envelope,
@@ -207,7 +216,7 @@ proptest! {
         let offsets = ids.map(|id| sse::cursor(id, channels.len()).unwrap()[0].map(|at| at.offset.0));
         let offsets = Vec::from_iter(offsets);
         prop_assert!(offsets.is_sorted() && offsets.last() == Some(&head), "{body}");
-        prop_assert!(!resumes || body.starts_with("event: dunlin:position"), "{body}");
+        prop_assert!(cursor != Some(7) || body.starts_with("event: dunlin:position"), "{body}");
     }
 
     /// A client reads at any speed, and may be disconnected for that.
