@@ -329,6 +329,14 @@ fn a_wrong_clock_leaves_only_a_write_certain() {
 }
 
 #[test]
+fn a_slow_clock_does_not_hide_that_a_gateway_has_started_after_the_message() {
+    let mut absent = case(None, vec![]);
+    let evidence = &mut absent.survey.replies[0].1;
+    (evidence.started_at, evidence.at) = (AT + 500 - 3_000, Some(absent.now - 3_000));
+    assert_eq!(absent.explain().verdict, Unknown);
+}
+
+#[test]
 fn a_gateway_of_the_earlier_release_may_hide_a_signed_subscriber() {
     let mut absent = case(None, vec![]);
     absent.survey.replies[0].1.at = None;

@@ -138,10 +138,11 @@ impl Case {
         if let Some(doubt) = self.doubt_about_clocks() {
             return Some(doubt);
         }
-        // The time may be that of the fastest clock, and the evidence that of the slowest.
+        // The time may be that of the fastest clock, and the evidence that of the slowest. The clock of
+        // this process stands for those of gateways that have ended.
         let clocks = self.replies().filter_map(|evidence| evidence.at);
         let slowest = clocks.clone().fold(self.now, u64::min);
-        let since = since.saturating_sub(clocks.max().map_or(0, |fastest| fastest - slowest));
+        let since = since.saturating_sub(clocks.fold(self.now, u64::max) - slowest);
         // A connection has only one gateway.
         let own = self.survey.replies.iter().find(|(_, evidence)| {
             matches!(self.subject, Subject::Connection(_))
