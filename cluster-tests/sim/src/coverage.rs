@@ -12,6 +12,7 @@ use crate::rules::Ack;
 use crate::trace::{
     Answer, Fact, HistoryFact, MastodonFact, Protocol, RevocationFact, SessionFact, Trace,
 };
+use crate::workload::CACHE;
 use node_core::cluster::Command;
 use node_core::cluster::leadership::Decision;
 use proto::error::ErrorCode;
@@ -37,6 +38,8 @@ pub enum Case {
     /// A delivery to an event stream that began with a cursor.
     ResumedEventStreamDelivery,
     EventStreamGap,
+    /// In a cache channel, where the retained publication does not follow the gap.
+    EventStreamGapInCache,
     HomeDelivery,
     /// A list needs a lookup.
     ListDelivery,
@@ -69,6 +72,10 @@ pub enum Case {
     /// A Centrifuge client has received the code 2500.
     CentrifugeResubscription,
     CentrifugePong,
+    /// A publication is written to a client whose unsubscribe waits.
+    CentrifugeLateUnsubscribe,
+    /// A command has failed while the unsubscribe of its channel waited for it.
+    CentrifugeErrorAfterUnsubscribe,
     CentrifugeLeave,
     /// A client of the app that revokes tokens has received a message.
     RevocableDelivery,
@@ -369,9 +376,14 @@ impl Coverage {
                     }
                     true => Case::EventStreamDelivery,
                 }),
-                Fact::Gap { connection, .. } if is_stream(connection) => {
-                    count(Case::EventStreamGap)
-                }
+                Fact::Gap {
+                    connection,
+                    channel,
+                    ..
+                } if is_stream(connection) => count(match channel {
+                    CACHE => Case::EventStreamGapInCache,
+                    _ => Case::EventStreamGap,
+                }),
                 Fact::Gap { connection, .. } if is_centrifuge(connection) => {
                     count(Case::CentrifugeGap)
                 }
@@ -511,6 +523,7 @@ fn count_sessions(trace: &Trace, count: &mut impl FnMut(Case)) {
                 count(Case::RefreshedDelivery)
             }
             SessionFact::InsufficientState(_) => count(Case::CentrifugeResubscription),
+            SessionFact::Discarded(_) => count(Case::CentrifugeLateUnsubscribe),
             SessionFact::Pong => count(Case::CentrifugePong),
             SessionFact::Left(..) => count(Case::CentrifugeLeave),
             _ => {}

@@ -27,6 +27,7 @@ use super::rules::Rules;
 use super::workload::CHANNELS;
 pub use fact::{Asked, Claim, Fact, MemorySample, Missed};
 pub use history::{HistoryFact, Page};
+pub use lineage::FAR_AHEAD;
 pub use mastodon::MastodonFact;
 pub use revocation::{Call, Change, Credential, RevocationFact, Secret};
 pub use session::SessionFact;

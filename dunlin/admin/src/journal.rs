@@ -7,7 +7,7 @@ use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 pub use admin_core::events::journal::Absence;
-use admin_core::events::journal::{Journal, Observation, Recorder};
+use admin_core::events::journal::{GATEWAYS_HEARD, Journal, Observation, Recorder};
 use admin_core::status::cluster_view::leads;
 use admin_core::wire::entry::{Entry, EventDetails};
 use admin_core::wire::messages::AdminMessage;
@@ -28,9 +28,6 @@ use super::Admin;
 const FILE: &str = "events.jsonl";
 /// Time between two looks at the bus, and between two writes.
 const PERIOD: Duration = Duration::from_secs(1);
-
-/// In this time on the bus, a new node has heard all gateways, and has recalled what it has missed.
-const GATEWAYS_HEARD: Duration = Duration::from_secs(8);
 
 /// Reads the journal of a node. The node works without it, so a problem is only logged.
 pub fn load(data: &Path) -> Journal {

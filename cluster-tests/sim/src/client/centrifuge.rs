@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use super::Command;
 use super::socket::{TEXT, encode_frame};
 use super::tokens::Tokens;
+use crate::coverage::Case;
 use crate::trace::{Channel, Connection, SessionFact, Trace};
 use crate::workload::{channel_number, channel_of};
 use subscription::{Request, Subscription};
@@ -95,8 +96,12 @@ impl Centrifuge {
     pub(super) fn receive(&mut self, now: Timestamp, reply: &Value, trace: &mut Trace) {
         if let Some(push) = reply.get("push") {
             let channel = channel_number(push["channel"].as_str().expect("it names its channel"));
-            if let Some(subscription) = self.subscriptions.get_mut(&channel) {
-                subscription.receive_push(push, trace);
+            let subscription = self.subscriptions.get_mut(&channel);
+            let is_taken = subscription.is_some_and(|it| it.receive_push(push, trace));
+            // An unsubscribe waits for the answers to earlier commands.
+            if let Some(publication) = push.get("pub").filter(|_| !is_taken) {
+                let order = subscription::order_of(channel, publication, trace);
+                trace.add(SessionFact::Discarded(order).of(self.connection));
             }
             return;
         }
@@ -117,10 +122,11 @@ impl Centrifuge {
             let ttl = lifetime["ttl"].as_u64().filter(|_| self.tokens.refreshes());
             self.refresh_at = ttl.map(|ttl| now + Duration::from_secs(ttl));
         }
-        for subscription in self.subscriptions.values_mut() {
-            if subscription.request == Request::Sent(id) {
-                subscription.receive_reply(now, reply, trace);
-            }
+        let mut subscriptions = self.subscriptions.values_mut();
+        match subscriptions.find(|it| it.request == Request::Sent(id)) {
+            Some(subscription) => subscription.receive_reply(now, reply, trace),
+            None if reply["error"].is_null() => {}
+            None => _ = trace.count(Case::CentrifugeErrorAfterUnsubscribe),
         }
     }
 

@@ -88,6 +88,8 @@ pub fn status_sees_failures(trace: &Trace) -> Verdict {
         (Readers::default(), HashMap::new(), HashSet::new());
     // Since when each subscription has received nothing, although a publication was acknowledged.
     let mut waiting: BTreeMap<(Channel, Connection), Moment> = BTreeMap::new();
+    // A repetition can overtake the first request, if that waits in a paused gateway.
+    let mut published = HashSet::new();
     let mut witnesses = Witnesses::default();
     for (entry, fact) in trace.facts() {
         let now = trace.entries[entry].at;
@@ -102,8 +104,11 @@ pub fn status_sees_failures(trace: &Trace) -> Verdict {
                 channel,
                 repeats: None,
                 ..
-            } => {
+            } if !published.contains(&order) => {
                 first_requests.insert(order, (channel, Vec::from_iter(readers.of(channel))));
+            }
+            Fact::Published { order, .. } => {
+                published.insert(order);
             }
             Fact::Answered {
                 order,

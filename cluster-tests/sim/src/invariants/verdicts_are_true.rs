@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use super::{Verdict, broken};
-use crate::trace::{Asked, Claim, Connection, Fact, RequestNumber, Trace};
+use crate::trace::{Asked, Claim, Connection, Fact, RequestNumber, SessionFact, Trace};
 
 pub fn check(trace: &Trace) -> Verdict {
     let (mut users, mut stalled) = (BTreeMap::new(), BTreeSet::new());
@@ -45,7 +45,8 @@ pub fn check(trace: &Trace) -> Verdict {
                 connection,
                 order: Some(order),
                 ..
-            } => {
+            }
+            | Fact::Session(connection, SessionFact::Discarded(order)) => {
                 received
                     .entry(order)
                     .or_default()

@@ -26,7 +26,10 @@ pub(super) fn note_records(records: &[Arc<Record>], trace: &mut Trace) {
             Record::Append {
                 epoch, publication, ..
             } => (*epoch, publication),
-            _ => continue,
+            other => {
+                note_checkpoint(std::slice::from_ref(other), trace);
+                continue;
+            }
         };
         let offset = publication.offset;
         let (position, now) = (Position { epoch, offset }, trace.now());
@@ -43,7 +46,7 @@ pub(super) fn note_records(records: &[Arc<Record>], trace: &mut Trace) {
     }
 }
 
-/// An owner without a standby or a log records its publications only when it stops.
+/// An owner without a standby or a log records its publications only when it stops, or gets a standby.
 pub(super) fn note_checkpoint(records: &[Record], trace: &mut Trace) {
     let now = trace.now();
     for record in records {
@@ -84,10 +87,11 @@ impl Inheritance {
             });
             let (mut past, mut position, from) =
                 (past.unwrap_or_default(), state.position, all.len());
-            // What has expired before any owner announced it is known only from the records.
+            // What has expired before any owner announced it is known only from the records. So is what
+            // follows a first part of the past.
             while position.offset > trace.head(position.epoch).0
                 && let Some(publication) = past
-                    .pop()
+                    .pop_if(|last| last.offset == position.offset)
                     .or_else(|| Some(Arc::clone(&trace.recorded.get(&position)?.0)))
             {
                 let epoch = publication.branch().unwrap_or(position.epoch);

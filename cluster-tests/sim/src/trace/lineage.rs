@@ -8,6 +8,9 @@ use proto::position::{Epoch, Offset, Position};
 
 use super::{Answer, Fact};
 
+/// No channel reaches this offset. Only invented cursors have it, or a higher one.
+pub const FAR_AHEAD: u64 = 1_000_000;
+
 #[derive(Debug, Default)]
 pub(super) struct Lineage {
     /// For each epoch that began with a branch: the epoch that it continues, and the offset of the branch.
@@ -49,7 +52,10 @@ impl Lineage {
     }
 
     pub(super) fn plain(&self, mut position: Position) -> Position {
-        if let Some(skipped) = self.skipped.get(&position.epoch) {
+        // An invented cursor must stay the same, however many entries follow.
+        if let Some(skipped) = self.skipped.get(&position.epoch)
+            && position.offset.0 < FAR_AHEAD
+        {
             position.offset.0 -=
                 skipped.partition_point(|offset| *offset <= position.offset) as u64;
         }

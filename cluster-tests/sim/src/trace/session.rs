@@ -2,7 +2,7 @@
 
 use proto::time::Timestamp;
 
-use super::{Channel, Connection};
+use super::{Channel, Connection, RequestNumber};
 
 /// A fact about one connection. Times are those of its gateway's clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -15,6 +15,8 @@ pub enum SessionFact {
     Token { channels: u16, until: Timestamp },
     /// The client has received something of a channel that a token has opened.
     Received { channel: Channel, at: Timestamp },
+    /// The client has read a publication of a channel that it does not want any more.
+    Discarded(RequestNumber),
     /// The client answers a ping of the Centrifuge protocol.
     Pong,
     /// The server has ended a subscription with the code 2500.

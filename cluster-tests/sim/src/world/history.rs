@@ -8,7 +8,7 @@ use super::{Event, World};
 use crate::clock::Moment;
 use crate::features::Feature;
 use crate::gateway::ClientInput;
-use crate::trace::Channel;
+use crate::trace::{Channel, FAR_AHEAD};
 use crate::workload;
 
 impl World {
@@ -68,7 +68,7 @@ impl World {
         if self.is_closed(channel) && self.random.chance(500) {
             cursor.offset = Offset(self.random.below(cursor.offset.0 + 1));
         } else if self.random.chance(20) {
-            cursor.offset.0 += 1_000_000;
+            cursor.offset.0 += FAR_AHEAD;
         }
         cursor
     }

@@ -129,16 +129,14 @@ impl World {
             .filter(|window| window.from <= self.now);
         let calm_since = faults.map(|window| window.to).max().unwrap_or_default();
         // A restored cluster can overtake its own past before the gateway has noticed anything.
-        let is_served = self.healing.is_some() && gateway.passes_probes(now);
+        let is_overdue = self.now.since(calm_since) >= CURED_WITHIN;
+        let is_served = (self.healing.is_some() || is_overdue) && gateway.passes_probes(now);
         if is_served {
             assert_eq!(self.scenario.replaces, Some(Replacement::Restored));
             self.trace.count(Case::RestoreOvertaken);
             return self.restart_inherited(at);
         }
-        assert!(
-            self.now.since(calm_since) < CURED_WITHIN,
-            "a gateway still follows the earlier cluster"
-        );
+        assert!(!is_overdue, "a gateway still follows the earlier cluster");
         let next = self.slots[at].clock.after(self.now, Ticker::Mesh.period());
         self.schedule(next, Event::TickInherited(at));
     }

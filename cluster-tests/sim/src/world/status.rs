@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use admin_core::events::journal::Journal;
+use admin_core::events::journal::{GATEWAYS_HEARD, Journal};
 use admin_core::events::outages::Outages;
 use admin_core::events::roster::Roster;
 use admin_core::stats::cache::StatsCache;
@@ -15,11 +15,12 @@ use admin_core::wire::entry::Entry;
 use admin_core::wire::messages::{Clients, GatewayNotice, Outage, Report};
 use admin_core::wire::stats::NodeStats;
 use node_core::cluster::{Cluster, events, inspection};
-use proto::id::GatewayRef;
+use proto::id::{GatewayRef, NodeRef};
 use proto::inspection::Answer;
 use proto::time::UnixTime;
 
 use super::{Program, World};
+use crate::clock::Moment;
 use crate::coverage::Case;
 use crate::mistakes::Mistake;
 use crate::trace::{Fact, Missed};
@@ -32,6 +33,8 @@ pub(super) struct Records {
     outages: Outages,
     /// By gateway: its first incarnation and its rebirths, for a notice that has not left yet.
     pub(super) unsent: BTreeMap<usize, (GatewayRef, u64)>,
+    /// By incarnation of a node: since when it has the bus. `None`: it has looked for vanished gateways.
+    on_bus_since: BTreeMap<NodeRef, Option<Moment>>,
 }
 
 impl World {
@@ -107,6 +110,28 @@ impl World {
         }
     }
 
+    /// Each node looks once for gateways that have vanished before its start.
+    fn record_vanished(&mut self) {
+        for at in 0..self.nodes() {
+            let Some(node) = self.serving(at).filter(|_| self.slots[at].pause.is_none()) else {
+                continue;
+            };
+            let heard = node.ingress.gateways.describe(self.timestamp(at));
+            let (me, has_bus, now) = (node.me.clone(), self.has_bus(at), self.unix_time());
+            let since = (self.records.on_bus_since.entry(me)).or_insert(Some(self.now));
+            if !has_bus {
+                *since = since.map(|_| self.now);
+            } else if (since.take_if(|since| self.now.since(*since) >= GATEWAYS_HEARD)).is_some() {
+                self.records.journal.record_vanished(now, &heard);
+            }
+        }
+    }
+
+    fn has_bus(&self, at: usize) -> bool {
+        let line = self.network.lines[at];
+        self.network.bus_is_up && !(line.cut_in && line.cut_out)
+    }
+
     /// Records the outages that gateways report.
     fn record_outages(&mut self) {
         let now = self.unix_time();
@@ -132,16 +157,17 @@ impl World {
     /// Records what status says at one of the nodes that serve.
     pub(super) fn ask_status(&mut self) {
         self.record_notices();
+        self.record_vanished();
         self.record_outages();
         let at = self.random.index(self.nodes());
         let Some(members) = self.members_at(at) else {
             return;
         };
-        let (name, line) = (self.slots[at].process.to_string(), self.network.lines[at]);
+        let name = self.slots[at].process.to_string();
         let findings = Findings::of(&ClusterView {
             now: self.unix_time(),
             by: &name,
-            has_bus: self.network.bus_is_up && !(line.cut_in && line.cut_out),
+            has_bus: self.has_bus(at),
             members: Ok(&members),
             journal: self.records.journal.entries(),
             stats_cache: &self.stats_cache_at(at),

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::client::received_order;
 use crate::client::tokens::Tokens;
-use crate::trace::{Channel, Connection, Fact, SessionFact, Trace, User};
+use crate::trace::{Channel, Connection, Fact, RequestNumber, SessionFact, Trace, User};
 use crate::workload::{CHANNELS, channel_of};
 
 /// The pause after a temporary error.
@@ -107,14 +107,14 @@ impl Subscription {
         }
     }
 
-    pub(super) fn receive_push(&mut self, push: &Value, trace: &mut Trace) {
+    /// Returns whether the push belongs to this subscription, and not to an earlier one.
+    pub(super) fn receive_push(&mut self, push: &Value, trace: &mut Trace) -> bool {
         assert!(
             !self.is_ended,
             "a push follows the end of its subscription: {push}"
         );
-        // The push belongs to an earlier subscription to this channel.
         if !self.is_subscribed {
-            return;
+            return false;
         }
         if let Some(publication) = push.get("pub") {
             self.receive_publication(publication, trace);
@@ -135,6 +135,7 @@ impl Subscription {
             self.restart(trace);
             self.is_ended = true;
         }
+        true
     }
 
     pub(super) fn end(&self, trace: &mut Trace) {
@@ -232,18 +233,23 @@ impl Subscription {
     fn receive_publication(&mut self, publication: &Value, trace: &mut Trace) {
         let position = self.position.as_mut().expect("the reply has a position");
         position.offset = Offset(publication["offset"].as_u64().expect("it has an offset"));
-        let event = publication["tags"]["event"]
-            .as_str()
-            .expect("it has an event");
-        let data = publication["data"].to_string();
-        let order = received_order(self.channel, event, data.trim_matches('"'), trace);
+        let order = order_of(self.channel, publication, trace);
         trace.add(Fact::Delivered {
             connection: self.connection,
             channel: self.channel,
             position: *position,
-            order: order.expect("a publisher has sent it"),
+            order,
         });
     }
+}
+
+/// The publish request of a publication.
+pub(super) fn order_of(channel: Channel, publication: &Value, trace: &mut Trace) -> RequestNumber {
+    let event = publication["tags"]["event"]
+        .as_str()
+        .expect("it has an event");
+    let data = publication["data"].to_string();
+    received_order(channel, event, data.trim_matches('"'), trace).expect("a publisher has sent it")
 }
 
 fn connection_of(info: &Value) -> Connection {

@@ -23,6 +23,9 @@ const PASSED_ON_FOR: Duration = Duration::from_secs(3_600);
 const TOGETHER: Duration = Duration::from_secs(10);
 /// A node that was silent for less has not failed by its silence.
 const SILENT: Duration = Duration::from_millis(250);
+/// In this time on the bus, a new node has heard all gateways, and has recalled what it has missed.
+pub const GATEWAYS_HEARD: Duration = Duration::from_secs(8);
+
 /// The latest entries.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Journal(Vec<Entry>);
