@@ -69,7 +69,8 @@ pub struct Ack {
     pub to: NodeRef,
     /// [`Batch::sent_at`] of the newest answered batch, or 0.
     pub sent_at: u64,
-    /// Shards that have another owner, under a higher fence, unless the standby stays one.
+    /// Shards that have another owner, under a higher fence, unless the standby stays one with this
+    /// owner's records.
     /// They are processed before the rest of the ack. A standby that knows another owner
     /// never sends an ack without reporting it.
     pub refused: Vec<(ShardId, Fence)>,

@@ -356,7 +356,11 @@ impl Replicas {
         shards
             .filter_map(|shard| {
                 let (other, fence) = map.owner(shard)?;
-                let stays = other != &self.me && self.agreed.stands_by(shard, &self.me);
+                // A remaining standby still takes this owner's last records, and leaves the refusal to
+                // the next owner. With another copy, it may itself have been the next owner.
+                let stays = other != &self.me
+                    && self.agreed.stands_by(shard, &self.me)
+                    && (self.replicas.get(&shard)).is_some_and(|it| it.owner == *owner);
                 (other != owner && fence.0 > told && !stays).then_some((shard, fence))
             })
             .collect()

@@ -481,6 +481,37 @@ fn without_a_release_the_next_owner_waits_for_all_leases() {
 }
 
 #[test]
+fn a_replaced_successor_refuses_the_first_owner_also_as_a_standby() {
+    let mut three = TestCluster::new();
+    three.silent.insert("a");
+    for (before, owner, fence, standby) in [("a", "b", 9, "c"), ("b", "c", 20, "b")] {
+        three.agreed = agreed(owner, fence);
+        let replicas = &mut three.agreed.shards[0];
+        (replicas.promoted, replicas.earlier) = (true, vec![node(before)]);
+        three.hear(owner);
+        three.hear(standby);
+        three.pass(PAIR_LEASE_AT_STANDBY.as_millis() as u64);
+        let (shard, standbys) = (SHARD, vec![node(standby)]);
+        three.tell(owner, Input::Want { shard, standbys });
+        three.pass(50);
+        three.pass(50);
+        assert_eq!(three.agreed.shards[0].row.in_sync, [node(standby)]);
+    }
+    let beat = pairs::Batch {
+        from: node("a"),
+        to: node("b"),
+        sent_at: three.now.0,
+        parts: Vec::new(),
+    };
+    let (b, mut effects) = (three.nodes.get_mut("b").unwrap(), Vec::new());
+    b.replicas.batch(three.now, beat, &mut effects);
+    let [replicas::Effect::Ack(ack)] = &effects[..] else {
+        panic!("one ack is expected, got {effects:?}");
+    };
+    assert_eq!(ack.refused, [(SHARD, Fence(20))]);
+}
+
+#[test]
 fn a_remaining_standby_with_other_records_is_dropped() {
     let mut three = TestCluster::new();
     three.move_to_b();
