@@ -123,6 +123,10 @@ impl Continuity {
                 return node.behind.repeat(now);
             }
             namesake_at = node.namesake_at;
+            // Batches that arrived while it was silent were late ones.
+            if now.since(node.heard_at) >= PAUSE {
+                self.links_behind.remove(&beat.from);
+            }
         } else if self.nodes.len() >= KNOWN_MAX {
             self.nodes.pop_first();
         }

@@ -117,6 +117,22 @@ fn a_node_whose_link_stays_behind_was_restored() {
 }
 
 #[test]
+fn late_batches_of_a_silent_node_are_no_sign_of_a_restore() {
+    let (mut bench, incarnation) = (Bench::new(), node("a").incarnation.0);
+    assert_eq!(bench.beats_of(0..1, 1, incarnation, 1), None);
+    for second in 1..10 {
+        let tail_beat = Batch {
+            from: node("a"),
+            to: me().incarnation,
+            first: if second == 1 { 100 } else { 3 },
+            entries: Vec::new(),
+        };
+        bench.tell(second * 1_000, Input::Message(Message::Batch(tail_beat)));
+    }
+    assert_eq!(bench.beats_of(10..12, 1, incarnation, 1), None);
+}
+
+#[test]
 fn lasting_refusals_lead_to_a_map_that_shows_whether_the_node_only_lags() {
     let mut bench = Bench::new();
     bench.reply(0, "a", whole(&map(7, "a", 7)));
