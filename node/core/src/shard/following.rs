@@ -223,7 +223,9 @@ impl<'a> Following<'a> {
         self.demand(key, Since::Now);
         self.counting.unwatch(self.now, key, &from.id);
         self.channel_changes.push(ChangeKind::Unfollowed.of(key));
-        Ok(self.gateways.met(from).check.remove(key))
+        let verdict = self.gateways.met(from).check.remove(key);
+        self.gateways.count_if_agreed(from);
+        Ok(verdict)
     }
 
     /// `subscribers`: `None` if the gateway leaves.
@@ -285,7 +287,9 @@ impl<'a> Following<'a> {
             .gateways
             .check_of(&gateway)
             .filter(|_| matches!(reason, Ending::Restated(_)))?;
-        check.remove(key).decision(self.tenure, &gateway)
+        let verdict = check.remove(key);
+        self.gateways.count_if_agreed(&gateway);
+        verdict.decision(self.tenure, &gateway)
     }
 
     /// Whether the previous owner may still hold the messages that follow its last publications.
