@@ -12,7 +12,7 @@ use admin_core::wire::entry::Entry;
 use proto::console::Subject;
 use proto::id::ConnectionId;
 use proto::message::HistoryPage;
-use proto::position::{Epoch, Position};
+use proto::position::{Epoch, Offset, Position};
 use proto::time::{Timestamp, UnixTime};
 
 use super::{Program, World};
@@ -152,9 +152,18 @@ impl World {
             } if channel < workload::CHANNELS => Some((channel, position, order)),
             _ => None,
         })?;
+        // A replaced owner may have recorded it where its successor has put a join or a leave.
+        let is_skipped = |position: &Position| {
+            let offset = Offset(position.offset.0 - 1);
+            self.trace.plain(Position {
+                offset,
+                ..*position
+            }) == plain
+        };
         let own = self.trace.recorded.iter().filter(|(position, (entry, _))| {
             entry.content().is_some()
                 && self.trace.plain(**position) == plain
+                && !is_skipped(position)
                 && workload::order_of(entry) == order
         });
         let first = own.min_by_key(|(position, (_, at))| (*at, position.epoch.0))?;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use proto::console::Subject;
 use proto::inspection::EventKind;
 
-use super::Case;
+use super::{Case, Evidence};
 use crate::console::search::Located;
 use crate::console::{DEAD_NAMED_MS, SKEW_MS};
 use crate::events::journal::{ENTRIES_MAX, NOTICED_MAX};
@@ -141,8 +141,7 @@ impl Case {
         // The time may be that of the fastest clock, and the evidence that of the slowest. The clock of
         // this process stands for those of gateways that have ended.
         let clocks = self.replies().filter_map(|evidence| evidence.at);
-        let slowest = clocks.clone().fold(self.now, u64::min);
-        let since = since.saturating_sub(clocks.fold(self.now, u64::max) - slowest);
+        let since = since.saturating_sub(clocks.fold(self.now, u64::max) - self.slowest_clock());
         // A connection has only one gateway.
         let own = self.survey.replies.iter().find(|(_, evidence)| {
             matches!(self.subject, Subject::Connection(_))
@@ -155,7 +154,8 @@ impl Case {
         }
         let replies = own.map_or(&self.survey.replies[..], std::slice::from_ref);
         replies.iter().find_map(|(name, evidence)| {
-            let mut ends = evidence.events.iter().filter(|event| event.at >= since);
+            let since_here = since + self.lead_ms(evidence);
+            let mut ends = (evidence.events.iter()).filter(|event| event.at >= since_here);
             let here = self
                 .open_at(since)
                 .filter(|(_, gateway, _)| gateway == name);
@@ -163,7 +163,7 @@ impl Case {
             let may_be_refused = verdict == Verdict::NotSubscribed
                 && opened_at.is_some()
                 && evidence.horizon.refusals >= opened_at;
-            if evidence.horizon.ends >= Some(since) || may_be_refused {
+            if evidence.horizon.ends >= Some(since_here) || may_be_refused {
                 Some(format!(
                     "gateway {name} does not have its record of that time any more"
                 ))
@@ -176,6 +176,16 @@ impl Case {
                 None
             }
         })
+    }
+
+    fn slowest_clock(&self) -> u64 {
+        let clocks = self.replies().filter_map(|evidence| evidence.at);
+        clocks.fold(self.now, u64::min)
+    }
+
+    /// By how much the clock of a gateway is ahead of the slowest one.
+    fn lead_ms(&self, evidence: &Evidence) -> u64 {
+        evidence.at.map_or(0, |at| at - self.slowest_clock())
     }
 
     /// Whether the journal would show a gateway whose place this one has taken since a time. Nodes
@@ -287,7 +297,7 @@ impl Case {
         }
         let mut later = replies
             .iter()
-            .filter(|(_, evidence)| evidence.started_at > since);
+            .filter(|(_, evidence)| evidence.started_at > since + self.lead_ms(evidence));
         if let Some((name, _)) = later.find(|(name, _)| !self.was_added(name, since)) {
             return Some(format!(
                 "gateway {name} has started after that time, and has no earlier record"
