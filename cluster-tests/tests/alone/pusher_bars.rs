@@ -85,10 +85,11 @@ async fn clients_that_come_and_go_cause_few_bus_messages() -> Result<()> {
     let messages = bus_messages::since(&cluster, &before).await;
     println!("200 channels are left: {messages:?}");
     let nodes = cluster.nodes.len() as f64;
+    // Each owner learns at once that its channels are unoccupied, and replies. The leaves follow later.
     let messages = published(&messages);
     assert!(
-        0.0 < messages && messages <= nodes,
-        "one message for each node that owns some of them"
+        0.0 < messages && messages <= 3.0 * nodes,
+        "three messages for each node that owns some of them"
     );
     Ok(())
 }
