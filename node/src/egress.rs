@@ -6,7 +6,6 @@
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use proto::subject::{Address, Subject};
 use proto::time::Timestamp;
@@ -14,6 +13,7 @@ use runtime::BusHandle;
 use runtime::ticks::{self, Ticker};
 use tokio::sync::{mpsc, watch};
 
+use crate::core::cluster::gateways::BEAT;
 use crate::core::serving::outbound::{Kind, Outbound, Parcel, TICK};
 use crate::core::shard::effect::{ToEgress, ToReplicator};
 use crate::core::shard::replication::Leases;
@@ -27,8 +27,6 @@ use crate::{Config, View};
 pub(crate) const MAILBOX: usize = 1_024;
 /// Most rounds of effects that are sent together.
 const ROUND: usize = 256;
-/// How often the node sends a beat.
-const BEAT: Duration = Duration::from_millis(500);
 
 /// The channels of the egress to other tasks.
 pub(crate) struct Channels {

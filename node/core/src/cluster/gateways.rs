@@ -59,8 +59,9 @@ const PRESENT: Duration = Duration::from_secs(2);
 /// Silence after which a gateway is forgotten. It is longer than a reconnect. Until then
 /// all publications of its channels are sent to it in vain.
 const FORGET: Duration = Duration::from_secs(60);
-/// Time without an echo after which the bus counts as away. This node sends a beat every
-/// 500 ms.
+/// How often this node sends a beat, and so receives an echo.
+pub const BEAT: Duration = Duration::from_millis(500);
+/// Time without an echo after which the bus counts as away.
 const ECHO: Duration = Duration::from_secs(2);
 /// Time without an echo after which this node stops reporting silent gateways. A shorter
 /// outage of the bus makes no gateway silent for [`SILENT`].
@@ -295,9 +296,11 @@ impl Gateways {
             return Vec::new();
         };
         let from = echo.keen_since + SETTLE;
+        // While an echo is overdue, the bus may be away.
+        let until = now.min(echo.last + BEAT);
         let silent = self.known.iter().filter(|(_, gateway)| {
             let beat_at = gateway.beat_at;
-            beat_at.is_some_and(|beat_at| now.since(beat_at.max(from)) >= SILENT)
+            beat_at.is_some_and(|beat_at| until.since(beat_at.max(from)) >= SILENT)
         });
         let life = |(id, gateway): (&GatewayId, &Gateway)| GatewayRef {
             id: id.clone(),
@@ -495,6 +498,17 @@ mod tests {
         echo(&mut gateways, 9_000, 13_000);
         assert_eq!(gateways.silent(Timestamp(12_999)), []);
         assert_eq!(gateways.silent(Timestamp(13_000)), [gateway("a", 1)]);
+    }
+
+    #[test]
+    fn two_short_outages_of_the_bus_make_no_gateway_silent() {
+        let mut gateways = Gateways::default();
+        echo(&mut gateways, 0, 6_000);
+        gateways.beat(Timestamp(5_800), OURS, &beat(gateway("a", 1), 0));
+        gateways.echo(Timestamp(6_999));
+        assert_eq!(gateways.silent(Timestamp(7_900)), []);
+        gateways.echo(Timestamp(7_950));
+        assert_eq!(gateways.silent(Timestamp(7_950)), [gateway("a", 1)]);
     }
 
     #[test]
