@@ -189,6 +189,11 @@ async fn a_drawn_crowd_loses_its_largest_connections_and_others_are_served() -> 
     let seed = cluster_tests::log_kind::seed() as u64;
     let (mut random, mut clients) = (StdRng::seed_from_u64(seed), JoinSet::new());
     for number in 0..if is_soak() { 5_000 } else { 400 } {
+        // The crowd of the soak takes minutes to arrive, and a silent client would be closed.
+        if number % 500 == 499 {
+            resident.send(&json!({ "event": "pusher:ping" })).await?;
+            assert_eq!(resident.frame().await?["event"], "pusher:pong");
+        }
         let behaviour = Behaviour::ALL.choose(&mut random).context("a behaviour")?;
         match behaviour
             .begin(gateway, number, &histories, &mut clients)
