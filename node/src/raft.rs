@@ -290,7 +290,7 @@ impl Consensus {
         self.raft.runtime_config().heartbeat(!muted);
         if muted {
             tracing::warn!(
-                "this leader receives nothing from a majority of the voters, or is far from them, so it lets another node lead"
+                "this leader receives nothing from a majority of the voters, is far from them, or cannot reach a node that another voter reaches, so it lets another node lead"
             );
         }
     }

@@ -24,7 +24,7 @@ use cluster_tests::process::run;
 use cluster_tests::proxy::{Direction, UdpProxy};
 use cluster_tests::traffic::Publisher;
 use cluster_tests::verify::{Load, Verify, is_soak, times};
-use cluster_tests::{SETTLES, bar, eventually, lasts};
+use cluster_tests::{SETTLES, bar, eventually, eventually_within, lasts};
 use proto::shard::SHARDS_DEFAULT;
 use rustix::process::Signal;
 use tokio::time::{Instant, timeout};
@@ -541,6 +541,37 @@ async fn the_others_cannot_reach_a_node() -> Result<()> {
         },
     )
     .await
+}
+
+/// Otherwise the node at the other end of that path would learn no decisions.
+#[tokio::test]
+async fn a_leader_that_lacks_a_path_is_replaced_by_the_node_that_has_all() -> Result<()> {
+    let (cluster, proxies) = behind_proxies(LogKind::draw(), false).await?;
+    let verify = Verify::start(&cluster, Load::of_this_run(), &[]).await?;
+    let leader = cluster.leader().await?;
+    let followers = Vec::from_iter(proxies.keys().filter(|node| **node != leader));
+    let (cut_off, between) = (*followers[0], *followers[1]);
+    for (one, other) in [(leader.as_str(), cut_off), (cut_off, &leader)] {
+        proxies[one].only(cluster.sends_from(other)?);
+        proxies[one].lose(Direction::Both, 100);
+    }
+    let began = Instant::now();
+    eventually_within(3 * GOES_ON, "the third node leads", async || {
+        (cluster.present_leader().await).filter(|name| name == between)
+    })
+    .await;
+    println!("the third node has led after {:?}", began.elapsed());
+    cluster.ready().await;
+    let term = async || metric_at(&cluster.node(between).admin, "dunlin_raft_term", &[]).await;
+    let before = term().await?;
+    lasts(GOES_ON).await;
+    assert_eq!(term().await?, before, "it has not stayed the leader");
+    let admin = &cluster.node(between).admin;
+    assert_eq!(
+        metric_at(admin, "dunlin_shards_without_standby", &[]).await?,
+        0.0
+    );
+    nothing_is_lost("no path to the leader", verify).await
 }
 
 /// Two nodes cannot reach each other, or one cannot reach the other. Both reach the

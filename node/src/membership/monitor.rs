@@ -100,7 +100,7 @@ impl Monitor {
         self.lock().beats.cause(cluster, node)
     }
 
-    /// Whether this node leads without receiving anything from a majority of the voters.
+    /// Whether this node leads, and should let another one be elected.
     pub(super) fn is_isolated(&self, cluster: &Cluster, status: &RaftStatus) -> bool {
         self.lock().is_isolated(Timestamp::now(), cluster, status)
     }

@@ -26,6 +26,7 @@ pub mod bus;
 pub mod judge;
 pub mod pairs;
 mod probation;
+pub mod resignation;
 pub mod stalls;
 pub mod sync_time;
 
@@ -35,7 +36,7 @@ use std::time::Duration;
 use proto::id::NodeRef;
 use proto::time::Timestamp;
 
-use super::{Cluster, RaftId};
+use super::{Cluster, Member, RaftId};
 
 /// How often a node sends a beat to every voter.
 pub const NODE_BEAT: Duration = Duration::from_millis(100);
@@ -310,16 +311,46 @@ impl Beats {
             return false;
         };
         let raft_id = member.registration.raft_id;
-        let others = self.heard.iter().filter(|(other, heard)| {
-            let votes = cluster.members().get(&other.id).is_some_and(|other| {
-                let other = other.registration.raft_id;
-                other != leader.me && other != raft_id && leader.voters.contains(&other)
-            });
-            let is_fresh = heard.once && now.since(heard.at) < FRESH;
-            votes && is_fresh && !self.left.contains(other)
-        });
-        let mut words = others.filter_map(|(_, heard)| heard.misses.as_ref());
-        words.any(|misses| !misses.contains(&raft_id))
+        self.missed_by_others(now, cluster, leader.me, leader.voters)
+            .any(|(voter, misses)| {
+                voter.registration.raft_id != raft_id && !misses.contains(&raft_id)
+            })
+    }
+
+    /// Whether a voter that is fit to lead receives the beats of a node that this one misses, and of
+    /// all that this one receives.
+    pub fn is_another_voter_better(
+        &self,
+        now: Timestamp,
+        cluster: &Cluster,
+        me: RaftId,
+        voters: &BTreeSet<RaftId>,
+    ) -> bool {
+        let mut mine = self.missed(now, cluster);
+        mine.remove(&me);
+        self.missed_by_others(now, cluster, me, voters)
+            .filter(|(voter, _)| !voter.is_stalled && !voter.drains)
+            .any(|(voter, misses)| {
+                let is_itself = |node: &RaftId| *node == voter.registration.raft_id;
+                mine.difference(misses).next().is_some() && misses.difference(&mine).all(is_itself)
+            })
+    }
+
+    /// The other voters whose beats arrive, each with the nodes that it misses.
+    fn missed_by_others<'a>(
+        &'a self,
+        now: Timestamp,
+        cluster: &'a Cluster,
+        me: RaftId,
+        voters: &'a BTreeSet<RaftId>,
+    ) -> impl Iterator<Item = (&'a Member, &'a BTreeSet<RaftId>)> {
+        self.heard.iter().filter_map(move |(node, heard)| {
+            let member = cluster.members().get(&node.id)?;
+            let raft_id = member.registration.raft_id;
+            let is_fresh = heard.once && now.since(heard.at) < FRESH && !self.left.contains(node);
+            (raft_id != me && voters.contains(&raft_id) && is_fresh)
+                .then_some((member, heard.misses.as_ref()?))
+        })
     }
 
     fn is_over(&self, cluster: &Cluster, node: &NodeRef) -> bool {
@@ -455,6 +486,32 @@ mod tests {
         assert!(beats.receives_from_majority(at(1_000), &cluster, 7, &voters));
         beats.observe_vote(at(1_000), false);
         assert!(!beats.receives_from_majority(at(1_000), &cluster, 7, &voters));
+    }
+
+    #[test]
+    fn a_voter_is_better_if_it_misses_only_a_part_of_what_this_one_misses() {
+        let cluster = cluster(&["a", "b", "c", "d"]);
+        let id = |name: &&str| registration(name, 1).raft_id;
+        let voters = ["a", "b", "c"].iter().map(id).collect();
+        // This is `a`, which misses `c`.
+        let is_better = |reporter: NodeRef, misses: &[&str]| {
+            let mut beats = Beats::default();
+            go_on(
+                &mut beats,
+                &cluster,
+                0,
+                900,
+                &[&node("b", 3), &node("d", 5)],
+            );
+            let misses = Some(misses.iter().map(id).collect());
+            beats.beat(at(900), &reporter, BeatContent { misses, ..well() });
+            beats.is_another_voter_better(at(900), &cluster, id(&"a"), &voters)
+        };
+        assert!(is_better(node("b", 3), &[]));
+        assert!(is_better(node("b", 3), &["b"]));
+        assert!(!is_better(node("b", 3), &["c"]), "c is dead");
+        assert!(!is_better(node("b", 3), &["d"]), "it lacks another path");
+        assert!(!is_better(node("d", 5), &[]), "d does not vote");
     }
 
     #[test]

@@ -6,6 +6,7 @@ use proto::time::Timestamp;
 
 use super::detection::bus::BusOutages;
 use super::detection::judge::GatewayJudge;
+use super::detection::resignation::Resignation;
 use super::detection::stalls::Stalls;
 use super::detection::{Beats, Leader, Unavailable};
 use super::gateways::Silence;
@@ -26,6 +27,7 @@ pub struct Observations {
     pub exchanges: Exchanges,
     pub(super) gateways: GatewayJudge,
     pub(super) buses: BusOutages,
+    resignation: Resignation,
 }
 
 impl Observations {
@@ -38,6 +40,7 @@ impl Observations {
             exchanges: Exchanges::new(periods),
             gateways: GatewayJudge::default(),
             buses: BusOutages::default(),
+            resignation: Resignation::default(),
         }
     }
 
@@ -49,6 +52,9 @@ impl Observations {
         self.stalls.observe(now, cluster);
         self.exchanges.observe(now, cluster);
         self.gateways.observe(now, cluster);
+        let is_another_better = status.leads
+            && (self.beats).is_another_voter_better(now, cluster, self.me, &status.voters);
+        self.resignation.observe(now, is_another_better);
     }
 
     /// Records a node's report about the bus and about silent gateways.
@@ -57,14 +63,15 @@ impl Observations {
         self.gateways.report(now, node, silence);
     }
 
-    /// Whether this node leads without receiving anything from a majority of the voters, or far
-    /// from such a majority.
+    /// Whether this node leads, and should let another one be elected: it receives nothing from a
+    /// majority of the voters, is far from such a majority, or lacks a path that another voter has.
     pub fn is_isolated(&self, now: Timestamp, cluster: &Cluster, status: &RaftStatus) -> bool {
         status.leads
             && (!self
                 .beats
                 .receives_from_majority(now, cluster, self.me, &status.voters)
-                || self.is_far(now, cluster, status))
+                || self.is_far(now, cluster, status)
+                || self.resignation.is_due(now))
     }
 
     fn is_far(&self, now: Timestamp, cluster: &Cluster, status: &RaftStatus) -> bool {
