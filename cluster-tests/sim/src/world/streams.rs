@@ -229,7 +229,7 @@ impl World {
             let targets = Arc::make_mut(&mut targets);
             for (shard, target) in Vec::from_iter(targets.extract_if(.., is_bare)) {
                 let (owner, standby) = (None, None);
-                targets.insert(shard, Target { owner, standby });
+                targets.insert(shard, Target::new(owner, standby));
                 // Under a number that no shard has, because owners find substitutes in the targets.
                 targets.insert(ShardId(shard.0 + SHARDS_MAX), target);
             }

@@ -59,9 +59,20 @@ pub struct Target {
     pub owner: Option<NodeRef>,
     /// The standby, now or after the move. `None`: no node can be the standby.
     pub standby: Option<NodeRef>,
+    /// While the shard has no standby: the next best node, in case the owner cannot reach the best.
+    pub substitute: Option<NodeRef>,
 }
 
 impl Target {
+    /// A target without a substitute.
+    pub fn new(owner: Option<NodeRef>, standby: Option<NodeRef>) -> Self {
+        Self {
+            owner,
+            standby,
+            substitute: None,
+        }
+    }
+
     /// The standbys that the present owner should have.
     pub fn standbys(&self) -> impl Iterator<Item = &NodeRef> {
         self.owner.iter().chain(&self.standby)
@@ -78,11 +89,7 @@ pub fn targets(cluster: &Cluster, given_up: &BTreeSet<RaftId>) -> Targets {
         if let Some(node) = &standby {
             choice.count(&row.owner, node);
         }
-        let target = Target {
-            owner: None,
-            standby,
-        };
-        targets.insert(shard, target);
+        targets.insert(shard, Target::new(None, standby));
     }
     let mut room = MOVES_MAX;
     for (shard, row) in owned(cluster) {
@@ -108,6 +115,9 @@ pub fn targets(cluster: &Cluster, given_up: &BTreeSet<RaftId>) -> Targets {
         // Better than no standby.
         if target.standby.is_none() && target.owner.is_none() {
             target.standby = row.in_sync().find(|node| cluster.may_hold(node)).cloned();
+        }
+        if let Some(standby) = target.standby.as_ref().filter(|_| row.standbys.is_empty()) {
+            target.substitute = choice.best(&[&row.owner, standby]);
         }
     }
     let is_calm = owned(cluster).all(|(shard, row)| {
@@ -240,8 +250,7 @@ fn move_to_destinations(cluster: &Cluster, choice: &Candidates<'_>, targets: &mu
     let moving = rows.filter_map(|(shard, row)| {
         let owner = destination(cluster, choice, shard, row)?;
         let standby = standby_after_move(choice, row, &owner)?;
-        let (owner, standby) = (Some(owner), Some(standby));
-        Some((shard, Target { owner, standby }))
+        Some((shard, Target::new(Some(owner), Some(standby))))
     });
     targets.extend(moving.take(MOVES_MAX));
 }
@@ -286,11 +295,7 @@ fn spread_owners(cluster: &Cluster, choice: &mut Candidates<'_>, targets: &mut T
         };
         *owns.entry(from).or_default() -= 1;
         *owns.entry(to.clone()).or_default() += 1;
-        let target = Target {
-            owner: Some(to),
-            standby: Some(standby),
-        };
-        targets.insert(shard, target);
+        targets.insert(shard, Target::new(Some(to), Some(standby)));
     }
 }
 

@@ -15,7 +15,7 @@ use proto::shard::ShardId;
 use proto::time::Timestamp;
 
 use super::{Input, Shards};
-use crate::cluster::placement::{Target, Targets};
+use crate::cluster::placement::Targets;
 
 /// Most shards whose standbys change in one round.
 const SHARDS_MAX: usize = 64;
@@ -165,7 +165,7 @@ impl Recruiter {
         let owners = staying.filter_map(|(shard, _)| Some(shards.agreed.map.owner(*shard)?.0));
         let planned: BTreeSet<&NodeRef> = targets
             .values()
-            .flat_map(Target::standbys)
+            .flat_map(|target| target.standbys().chain(&target.substitute))
             .chain(owners)
             .collect();
         let is_other = |node: &&NodeRef| node.id != shards.me.id && !self.silent.contains_key(node);

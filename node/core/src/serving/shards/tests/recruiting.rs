@@ -33,7 +33,7 @@ impl Bench {
             };
             ask(&mut shards, gateway(1), shard.0, Request::Publish(publish));
             let (owner, standby) = (None, Some(node(standby, 1)));
-            targets.insert(shard, Target { owner, standby });
+            targets.insert(shard, Target::new(owner, standby));
         }
         let recruiter = Recruiter::default();
         Self {
