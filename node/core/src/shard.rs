@@ -95,6 +95,7 @@ use following::{EndedInterest, Following};
 use gateways::Gateways;
 use hooks::{Hooks, Webhooks};
 use idempotency::Keys;
+pub use presence::LostRosters;
 use presence::{Members, Presence};
 use replication::{Leases, Replication};
 use revocations::Revocations;
@@ -408,6 +409,11 @@ impl Shard {
     /// Whether an external source feeds some of its channels, or has fed them.
     pub fn has_fed_channels(&self) -> bool {
         self.channels.has_fed()
+    }
+
+    /// Sets which rosters this owner has begun without.
+    pub fn set_lost_rosters(&mut self, lost: LostRosters) {
+        self.presence.lost = lost;
     }
 
     /// Sets whether the previous owner has handed over all that it has published.

@@ -4,14 +4,18 @@
 //! of a roster is a publication in its channel. When a gateway dies, the owner
 //! removes its members itself, after a grace period: the gateway may return with a
 //! new incarnation and state them again.
+//!
+//! An owner that has lost a roster does not know whether a user has another connection, until all
+//! gateways have stated their members. So long it withholds the leave of a user's last known one.
 
 mod members;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use proto::channel::ChannelKey;
-use proto::id::GatewayRef;
+use proto::id::{ConnectionId, GatewayRef};
+use proto::presence::Member;
 use proto::time::Timestamp;
 
 use super::census::Census;
@@ -36,6 +40,23 @@ pub(super) struct Presence {
     is_confirmed: bool,
     /// This owner knows all members.
     has_converged: bool,
+    pub(super) lost: LostRosters,
+    /// Some gateways may not have stated their members yet.
+    awaits_members: bool,
+    /// Members that have left, and stay in their rosters while members are awaited.
+    withheld: BTreeSet<(ChannelKey, ConnectionId)>,
+}
+
+/// The rosters in which a new owner may lack the members of other gateways.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum LostRosters {
+    /// The node runs alone, with its only gateway.
+    #[default]
+    None,
+    /// Those of channels without a standby.
+    Unreplicated,
+    /// The shard has begun without its state, or with a part of it.
+    Any,
 }
 
 /// The removal of a gateway's members, one channel after the other.
@@ -69,6 +90,7 @@ impl Presence {
     pub(super) fn begin(&mut self) {
         self.is_confirmed = false;
         self.has_converged = false;
+        self.awaits_members = true;
     }
 
     /// Counts, once, how long it took until this owner knew all members.
@@ -80,7 +102,11 @@ impl Presence {
     ) -> Option<Count> {
         // A roster from the previous owner can have members that left during the failover, and lack
         // those that came. Only their gateways know.
-        if self.has_converged || !gateways.have_all_stated(now) || !rosters.are_confirmed() {
+        if self.has_converged || !gateways.have_all_stated(now) {
+            return None;
+        }
+        self.awaits_members = false;
+        if !rosters.are_confirmed() {
             return None;
         }
         self.has_converged = true;
@@ -94,7 +120,32 @@ impl Presence {
 
     /// Whether all members are known, and none waits for its removal.
     pub(super) fn is_settled(&self) -> bool {
-        self.has_converged && self.leaving.is_empty()
+        self.has_converged && self.leaving.is_empty() && self.withheld.is_empty()
+    }
+
+    /// Whether another gateway may yet state members that a roster lacks.
+    fn may_lack_members(&self, is_unreplicated: bool) -> bool {
+        self.awaits_members
+            && match self.lost {
+                LostRosters::None => false,
+                LostRosters::Unreplicated => is_unreplicated,
+                LostRosters::Any => true,
+            }
+    }
+
+    /// A member whose leave is withheld has entered again. Returns it, if it has to leave first because
+    /// it is not the same user.
+    pub(super) fn revive(
+        &mut self,
+        key: &ChannelKey,
+        member: &Member,
+        rosters: &Rosters,
+    ) -> Option<MemberRef> {
+        if self.withheld.is_empty() {
+            return None;
+        }
+        let withheld = self.withheld.take(&(key.clone(), member.connection))?;
+        (!rosters.get(key)?.has(member)).then(|| MemberRef::left(withheld))
     }
 
     /// Incarnations of gateways have ended. Their members are removed after the grace
@@ -161,17 +212,23 @@ impl Presence {
 
     /// Whether any members are to be removed now.
     pub(super) fn has_leaving(&self, now: Timestamp) -> bool {
-        self.leaving
-            .front()
-            .is_some_and(|removal| removal.due <= now)
+        let is_due = |removal: &Removal| removal.due <= now;
+        self.leaving.front().is_some_and(is_due)
+            || !self.awaits_members && !self.withheld.is_empty()
     }
 
-    /// The members in the next channel, of the first removal that is due.
+    /// A member whose leave was withheld, or the members in the next channel of the first removal that
+    /// is due.
     pub(super) fn pop_leaving(
         &mut self,
         now: Timestamp,
         rosters: &Rosters,
     ) -> Option<Vec<MemberRef>> {
+        if !self.awaits_members
+            && let Some(withheld) = self.withheld.pop_first()
+        {
+            return Some(vec![MemberRef::left(withheld)]);
+        }
         let removal = self
             .leaving
             .front_mut()

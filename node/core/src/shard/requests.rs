@@ -92,6 +92,9 @@ impl Shard {
                 }
                 Request::Enter(enter) => {
                     self.in_sequence(now, from, enter.place, decisions, |shard, decisions| {
+                        let rosters = &shard.channels.rosters;
+                        let replaced = shard.presence.revive(&enter.key, &enter.member, rosters);
+                        shard.remove_members(now, Vec::from_iter(replaced), decisions);
                         Members::new(shard, now, decisions).enter(from, enter)
                     })
                 }

@@ -120,6 +120,12 @@ impl Roster {
         Admission::New
     }
 
+    /// Whether a connection is a member as this user, with this information.
+    pub(super) fn has(&self, member: &Member) -> bool {
+        let entry = self.members.get(&member.connection);
+        entry.is_some_and(|entry| entry.as_user() == member.user)
+    }
+
     /// A gateway has stated a member that is present.
     pub fn confirm(&mut self, gateway: &GatewayRef, connection: ConnectionId) {
         if let Some(entry) = self.members.get_mut(&connection) {

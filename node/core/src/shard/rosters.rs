@@ -53,6 +53,17 @@ pub(super) struct MemberRef {
     pub(super) is_orphan: bool,
 }
 
+impl MemberRef {
+    /// A member whose gateway has reported its leave.
+    pub(super) fn left((key, connection): (ChannelKey, ConnectionId)) -> Self {
+        Self {
+            key,
+            connection,
+            is_orphan: false,
+        }
+    }
+}
+
 fn account(roster: &Roster) -> Account {
     Account::of(Kind::Members, roster.memory())
 }

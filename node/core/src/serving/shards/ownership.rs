@@ -14,7 +14,7 @@ use crate::serving::checkpoint::ShardCheckpoint;
 use crate::serving::handoff::Handoff;
 use crate::serving::replicas::Succession;
 use crate::shard::effect::{Effect, ToEgress, ToWorker};
-use crate::shard::{Input, Shard, Tenure};
+use crate::shard::{Input, LostRosters, Shard, Tenure};
 
 impl Shards {
     /// Applies a new agreed state.
@@ -81,7 +81,8 @@ impl Shards {
                     owner: self.me.clone(),
                     cluster: self.agreed.map.cluster,
                 };
-                let shard = Shard::new(tenure, Arc::clone(&self.namespaces));
+                let mut shard = Shard::new(tenure, Arc::clone(&self.namespaces));
+                shard.set_lost_rosters(self.lost_rosters(id, true));
                 self.insert(id, shard);
                 self.begin_log(now, id, false, effects);
                 self.configure(now, id, effects);
@@ -104,6 +105,7 @@ impl Shards {
             shard,
             is_released,
             is_on_disk,
+            is_partial,
             ..
         } = succession;
         let (id, fence) = (tenure.shard, tenure.fence);
@@ -121,6 +123,7 @@ impl Shards {
             shard
         });
         shard.set_released(is_released);
+        shard.set_lost_rosters(self.lost_rosters(id, is_partial));
         if shard.has_revocations() {
             self.keep_revocations(now, effects);
         }
@@ -135,6 +138,14 @@ impl Shards {
         self.set_standbys(now, id, effects);
         for request in self.backlog.take(id) {
             self.request(now, id, request, effects);
+        }
+    }
+
+    fn lost_rosters(&self, id: ShardId, is_partial: bool) -> LostRosters {
+        match self.agreed.replicas(id) {
+            None => LostRosters::None,
+            Some(_) if is_partial => LostRosters::Any,
+            Some(_) => LostRosters::Unreplicated,
         }
     }
 

@@ -1,12 +1,13 @@
 //! Members that join and leave. Each change of a roster is a publication in its channel.
 
-use proto::channel::ChannelKey;
+use proto::channel::{ChannelKey, ChannelKind};
 use proto::id::{ConnectionId, GatewayRef};
 use proto::message::{Enter, Exit, Refusal};
 use proto::presence::{Change, USERS_MAX};
 use proto::publication::{Body, Publication};
 use proto::time::Timestamp;
 
+use super::Presence;
 use crate::shard::Shard;
 use crate::shard::appending::{Appended, Appender};
 use crate::shard::capacity::{Capacity, Creator};
@@ -25,6 +26,7 @@ pub(crate) struct Members<'a> {
     gateways: &'a Gateways,
     capacity: &'a Capacity,
     hooks: &'a Hooks,
+    presence: &'a mut Presence,
     channel_changes: &'a mut Vec<ChannelChange>,
 }
 
@@ -47,6 +49,7 @@ impl<'a> Members<'a> {
             gateways: &shard.gateways,
             capacity: &shard.capacity,
             hooks: &shard.hooks,
+            presence: &mut shard.presence,
             channel_changes: &mut shard.channel_changes,
         }
     }
@@ -109,10 +112,34 @@ impl<'a> Members<'a> {
 
     /// A gateway reports that a member has left.
     pub(crate) fn exit(&mut self, exit: Exit) -> Result<Outcome, Refusal> {
+        if self.may_have_other_connection(&exit) {
+            self.presence.withheld.insert((exit.key, exit.connection));
+            return Ok(Outcome::Skipped);
+        }
         let appended = self.remove(exit.key, exit.connection)?;
         Ok(appended.map_or(Outcome::Skipped, |appended| {
             Outcome::Appended(appended, None)
         }))
+    }
+
+    /// Whether the user of a member would leave with it, but may have a connection that the roster lacks.
+    fn may_have_other_connection(
+        &self,
+        Exit {
+            key, connection, ..
+        }: &Exit,
+    ) -> bool {
+        let channels = &self.appender.channels;
+        let is_unreplicated = channels.get(key).is_some_and(|it| it.is_unreplicated);
+        let change = || {
+            channels
+                .rosters
+                .get(key)?
+                .without(*connection, channels.format)
+        };
+        self.presence.may_lack_members(is_unreplicated)
+            && key.channel.kind() == ChannelKind::Presence
+            && change().is_some_and(|change| change.is_of_users())
     }
 
     /// Removes a member without a request of its gateway.

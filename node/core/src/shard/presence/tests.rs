@@ -377,6 +377,62 @@ fn a_roster_is_complete_when_all_gateways_have_stated_their_members() {
 }
 
 /// The next owner knows all gateways already, but may have been paused just now.
+/// An owner without the roster, at which `g` has stated its member `a`, and `h` nothing yet.
+fn after_a_loss(g: &GatewayRef, h: &GatewayRef) -> World {
+    let mut world = World::new();
+    world.shard.set_lost_rosters(LostRosters::Any);
+    world.hear(&[g, h]);
+    world.enter(g, 1, "a").unwrap();
+    world.stated(g, 1);
+    world
+}
+
+fn converge(world: &mut World, last: &GatewayRef) {
+    world.stated(last, 1);
+    world.pass(2_000);
+    world.shard.converge(world.now);
+    world.pass(1);
+    assert!(world.shard.is_presence_settled());
+}
+
+#[test]
+fn after_a_loss_a_user_leaves_only_when_all_gateways_have_stated_their_members() {
+    let (g, h) = (gateway("g", 1), gateway("h", 1));
+    for (elsewhere, told) in [("a", ["+a", "=a", "~a"]), ("b", ["+a", "+b", "-a"])] {
+        let mut world = after_a_loss(&g, &h);
+        world.exit(&g, 1).unwrap();
+        world.pass(5_000);
+        world.enter(&h, 2, elsewhere).unwrap();
+        converge(&mut world, &h);
+        assert_eq!(world.told, told);
+        world.exit(&h, 2).unwrap();
+        assert!(world.users().is_empty());
+    }
+}
+
+#[test]
+fn a_member_whose_leave_is_withheld_can_enter_again() {
+    let (g, h) = (gateway("g", 1), gateway("h", 1));
+    for (user, told) in [("a", &["+a"][..]), ("b", &["+a", "-a", "+b"])] {
+        let mut world = after_a_loss(&g, &h);
+        world.exit(&g, 1).unwrap();
+        world.enter(&g, 1, user).unwrap();
+        converge(&mut world, &h);
+        assert_eq!(world.told, told);
+    }
+}
+
+#[test]
+fn no_leave_is_withheld_with_a_whole_roster() {
+    let (g, h) = (gateway("g", 1), gateway("h", 1));
+    for lost in [LostRosters::None, LostRosters::Unreplicated] {
+        let mut world = after_a_loss(&g, &h);
+        world.shard.set_lost_rosters(lost);
+        world.exit(&g, 1).unwrap();
+        assert_eq!(world.told, ["+a", "-a"]);
+    }
+}
+
 #[test]
 fn the_next_owner_waits_less_long() {
     let mut world = World::new();
