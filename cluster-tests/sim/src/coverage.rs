@@ -236,10 +236,6 @@ pub enum Case {
     ExcusedTakenShards,
     /// A request need not be served, because only a node with a lasting fault has its shard.
     ExcusedOnlyCopyHarmed,
-    /// Status need not name a gateway without the bus, because all nodes have started since it was heard.
-    ExcusedForgottenGateway,
-    /// Status need not know a gateway yet, because all nodes have just started during a split of the bus.
-    ExcusedGatewayBehindSplit,
     /// An owner has replicated a revocation after the end of an upgrade, before it has applied that itself.
     ExcusedRevocationAtLaggingOwner,
     /// A request need not be served, because it requires a standby, or its disk, and no healthy node can be one.

@@ -1,17 +1,14 @@
 //! What `dunlin status` says agrees with what users have suffered.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::iter::repeat;
 use std::time::Duration;
 
-use gateway_core::edge::BEAT;
 use proto::outcome::{Outcome, Verdict as Fault};
 
 use super::served_during_fault::Readers;
 use super::{Verdict, broken};
 use crate::clock::Moment;
 use crate::coverage::Case;
-use crate::faults;
 use crate::rules::Ack;
 use crate::trace::{Answer, Channel, Connection, Fact, Missed, Process, Trace};
 
@@ -19,66 +16,6 @@ use crate::trace::{Answer, Channel, Connection, Fact, Missed, Process, Trace};
 const FAILED_FOR: Duration = Duration::from_secs(15);
 /// Users fail if at least one of this many publishes does, in each third of that time.
 const ONE_IN: usize = 10;
-/// The time in which nodes that have started during a split of the bus notice it.
-const SPLIT_NOTICED_AFTER: Duration = Duration::from_secs(5);
-
-/// Which gateways without the bus a running node can still know.
-#[derive(Default)]
-struct Witnesses {
-    nodes: BTreeMap<Process, Moment>,
-    cuts: BTreeMap<u8, Moment>,
-    gateways: BTreeMap<u8, Moment>,
-    split_at: Option<Moment>,
-}
-
-impl Witnesses {
-    fn see(&mut self, now: Moment, fact: &Fact) {
-        let cut_gateway = |fault| match fault {
-            faults::Fault::BusCut {
-                process: Process::Gateway(gateway),
-                out: true,
-                ..
-            } => Some(gateway),
-            _ => None,
-        };
-        match *fact {
-            Fact::Started {
-                process: process @ Process::Node(_),
-                ..
-            } => drop(self.nodes.insert(process, now)),
-            Fact::Started {
-                process: Process::Gateway(gateway),
-                ..
-            } => drop(self.gateways.insert(gateway, now)),
-            Fact::Ended { process } => drop(self.nodes.remove(&process)),
-            Fact::Begins(faults::Fault::BusSplit { .. }) => self.split_at = Some(now),
-            Fact::Ends(faults::Fault::BusSplit { .. }) => self.split_at = None,
-            Fact::Begins(fault) => self.cuts.extend(cut_gateway(fault).zip(Some(now))),
-            Fact::Ends(fault) => self.cuts.retain(|of, _| cut_gateway(fault) != Some(*of)),
-            _ => {}
-        }
-    }
-
-    /// The gateways whose last beat was sent before all running nodes had started.
-    fn forgotten(&self) -> impl Iterator<Item = u8> {
-        let first = self.nodes.values().min();
-        let cuts = self.cuts.iter();
-        cuts.filter(move |(_, at)| first.is_some_and(|first| *first + BEAT > **at))
-            .map(|(gateway, _)| *gateway)
-    }
-
-    /// The gateways from before a split of the bus, in the first seconds after all nodes have started
-    /// during that split.
-    fn behind_split(&self, now: Moment) -> impl Iterator<Item = u8> {
-        let first = self.nodes.values().min().copied();
-        let split_at = self.split_at.filter(|split_at| {
-            first.is_some_and(|first| first > *split_at && now.since(first) < SPLIT_NOTICED_AFTER)
-        });
-        let all = self.gateways.iter();
-        all.filter(move |(_, started_at)| Some(**started_at) < split_at)
-            .map(|(gateway, _)| *gateway)
-    }
-}
 
 /// "Is everything served?" is not answered with yes once publishers have failed for 15 s, or a
 /// subscriber has waited for an acknowledged publication for as long.
@@ -90,11 +27,9 @@ pub fn status_sees_failures(trace: &Trace) -> Verdict {
     let mut waiting: BTreeMap<(Channel, Connection), Moment> = BTreeMap::new();
     // A repetition can overtake the first request, if that waits in a paused gateway.
     let mut published = HashSet::new();
-    let mut witnesses = Witnesses::default();
     for (entry, fact) in trace.facts() {
         let now = trace.entries[entry].at;
         readers.see(fact);
-        witnesses.see(now, fact);
         if let Fact::PublishRequested { order, gateway, .. } = *fact {
             gateways.insert(order, gateway);
         }
@@ -164,19 +99,6 @@ pub fn status_sees_failures(trace: &Trace) -> Verdict {
                 process: Process::Gateway(ended),
             } => answers.retain(|(_, gateway, _)| *gateway != ended),
             Fact::Status { is_served, .. } => {
-                let cut = (witnesses.forgotten()).zip(repeat(Case::ExcusedForgottenGateway));
-                let split = witnesses.behind_split(now);
-                for (forgotten, case) in
-                    cut.chain(split.zip(repeat(Case::ExcusedGatewayBehindSplit)))
-                {
-                    trace.count(case);
-                    answers.retain(|(_, gateway, _)| *gateway != forgotten);
-                    waiting.retain(|(channel, connection), _| {
-                        !readers
-                            .of(*channel)
-                            .any(|of| of == (*connection, forgotten))
-                    });
-                }
                 waiting.retain(|(channel, connection), _| readers.has(*channel, *connection));
                 let waits = waiting
                     .iter()

@@ -30,6 +30,37 @@ pub const GATEWAYS_HEARD: Duration = Duration::from_secs(8);
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Journal(Vec<Entry>);
 
+/// The places of the last entries of the gateways that have not ended.
+fn running_gateways(entries: &[Entry]) -> impl Iterator<Item = usize> {
+    let of_gateways = (entries.iter().enumerate()).filter_map(|(place, entry)| match &entry.what {
+        EventDetails::Gateway {
+            event: GatewayEvent::Started | GatewayEvent::Returned,
+            gateway,
+            ..
+        } => Some((&gateway.id, Some(place))),
+        EventDetails::Gateway {
+            gateway: GatewayRef { id, .. },
+            ..
+        }
+        | EventDetails::GatewayGone(id) => Some((id, None)),
+        _ => None,
+    });
+    BTreeMap::from_iter(of_gateways).into_values().flatten()
+}
+
+/// The last entries of the gateways that had clients and have not ended, but are not heard.
+pub(crate) fn unheard_gateways<'a>(
+    entries: &'a [Entry],
+    heard: &[GatewayInfo],
+) -> impl Iterator<Item = &'a Entry> {
+    let running = running_gateways(entries).map(|place| &entries[place]);
+    running.filter(|entry| {
+        entry.of_gateway().is_some_and(|(_, gateway, clients)| {
+            clients.all > 0 && heard.iter().all(|info| info.name != gateway.id)
+        })
+    })
+}
+
 impl Journal {
     /// The oldest first.
     pub fn entries(&self) -> &[Entry] {
@@ -51,7 +82,7 @@ impl Journal {
             let place = self.0.partition_point(|other| other.at <= entry.at);
             self.0.insert(place, entry);
             if self.0.len() > ENTRIES_MAX {
-                let kept = BTreeSet::from_iter(self.running_gateways());
+                let kept = BTreeSet::from_iter(running_gateways(&self.0));
                 self.0.remove(
                     (0..ENTRIES_MAX / 2)
                         .find(|place| !kept.contains(place))
@@ -59,31 +90,6 @@ impl Journal {
                 );
             }
         }
-    }
-
-    /// The places of the last entries of the gateways that have not ended.
-    fn running_gateways(&self) -> Vec<usize> {
-        let of_gateways =
-            self.0
-                .iter()
-                .enumerate()
-                .filter_map(|(place, entry)| match &entry.what {
-                    EventDetails::Gateway {
-                        event: GatewayEvent::Started | GatewayEvent::Returned,
-                        gateway,
-                        ..
-                    } => Some((&gateway.id, Some(place))),
-                    EventDetails::Gateway {
-                        gateway: GatewayRef { id, .. },
-                        ..
-                    }
-                    | EventDetails::GatewayGone(id) => Some((id, None)),
-                    _ => None,
-                });
-        BTreeMap::from_iter(of_gateways)
-            .into_values()
-            .flatten()
-            .collect()
     }
 
     /// Keeps the clients of a running gateway in its last entry, where they survive a restart of this node. If
@@ -116,20 +122,8 @@ impl Journal {
 
     /// Records the failure of the gateways that had clients, and that a restarted node does not hear.
     pub fn record_vanished(&mut self, at: UnixTime, heard: &[GatewayInfo]) {
-        for mut entry in Vec::from_iter(
-            self.running_gateways()
-                .into_iter()
-                .map(|place| self.0[place].clone()),
-        ) {
-            if let EventDetails::Gateway {
-                gateway,
-                event,
-                clients,
-                ..
-            } = &mut entry.what
-                && clients.all > 0
-                && heard.iter().all(|info| info.name != gateway.id)
-            {
+        for mut entry in Vec::from_iter(unheard_gateways(&self.0, heard).cloned()) {
+            if let EventDetails::Gateway { event, .. } = &mut entry.what {
                 *event = GatewayEvent::Failed;
                 self.add(Entry { at, ..entry });
             }

@@ -180,6 +180,7 @@ fn served(
         .or_else(|| gateways::all_refused(seen))
         .or_else(|| (shards.state == State::Unknown).then(|| shards.clone()))
         .or_else(|| gateways::silent(seen))
+        .or_else(|| gateways::unheard(seen, members))
         .or_else(|| gateways::without_current_stats(seen, members))
         .or_else(|| evidence::missing_evidence(seen, members))
         .unwrap_or(shards)

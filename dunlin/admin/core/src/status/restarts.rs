@@ -3,9 +3,11 @@
 
 use std::time::Duration;
 
+use proto::id::GatewayId;
 use proto::inspection::{EventKind, GatewayInfo, NodeInfo};
 use proto::time::UnixTime;
 
+use crate::events::journal::{GATEWAYS_HEARD, unheard_gateways};
 use crate::status::cluster_view::{ClusterView, Members, drains};
 use crate::status::findings::gateways::ended;
 use crate::wire::entry::GatewayEvent;
@@ -83,6 +85,20 @@ impl ClusterView<'_> {
                 && !self.has_just_started(gateway)
         });
         owing.map(|gateway| gateway.name.as_str()).collect()
+    }
+
+    /// The gateways with clients that a node, which has just started, has not heard yet. Later it
+    /// [records](crate::events::journal::Journal::record_vanished) that they have failed.
+    pub(crate) fn unheard_gateways(&self, members: &Members) -> Vec<&str> {
+        let is_new = |node| self.has_event(EventKind::Started, node, 2 * GATEWAYS_HEARD);
+        if !members.nodes.iter().any(is_new) {
+            return Vec::new();
+        }
+        unheard_gateways(self.journal, &members.gateways)
+            .filter_map(|entry| Some(&entry.of_gateway()?.1.id))
+            .filter(|name| self.stats_cache.gateway(name).is_none())
+            .map(GatewayId::as_str)
+            .collect()
     }
 
     /// The living processes without current stats, except those that stop or have only just started.

@@ -139,6 +139,18 @@ pub(super) fn silent(seen: &ClusterView<'_>) -> Option<Answer> {
     }))
 }
 
+/// A node that has just started knows only from the journal which gateways it should hear.
+pub(super) fn unheard(seen: &ClusterView<'_>, members: &Members) -> Option<Answer> {
+    let names = seen.unheard_gateways(members);
+    (!names.is_empty()).then(|| {
+        Answer::unknown(format!(
+            "No beats have arrived from {} since a node has started.{}",
+            names_or_count(&names, "gateway"),
+            omitted_names(&names)
+        ))
+    })
+}
+
 /// By how many clients the running gateways have grown in this time. Clients also come and go, so this
 /// compares the most since then with the fewest in the minute before.
 fn arrived_clients(seen: &ClusterView<'_>, time: Duration) -> u64 {

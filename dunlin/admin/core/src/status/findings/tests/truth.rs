@@ -1,11 +1,12 @@
 //! Gateways, conditions and losses.
 
 use proto::condition::{Condition, Depth, Impact};
+use proto::inspection::EventKind;
 
 use super::{Bad, Good, Missed, Served, Slow, Unknown, Wait};
 use crate::status::findings::Findings;
 use crate::wire::entry::{Entry, EventDetails, GatewayEvent};
-use crate::world::{World, before, notice};
+use crate::world::{World, before, event, notice};
 
 fn condition(summary: &str, impact: Impact, depth: Depth, subjects: &[&str]) -> Condition {
     let cause = |subject: &&str| ((*subject).to_owned(), "it is broken".to_owned());
@@ -166,6 +167,19 @@ fn silent_gateway_is_named_until_its_clients_are_at_other_gateways() {
     gateway.clients_trend.push(gateway.clients);
     gateway.clients -= 5;
     assert_eq!(world.states()[0], Good);
+}
+
+#[test]
+fn a_node_that_has_just_started_misses_the_gateways_of_its_journal() {
+    let served = |gateway: &str, node_started_s| {
+        let mut world = World::new(3, 2);
+        world.happened_to(gateway, GatewayEvent::Started, 1, 500);
+        (world.journal).add_event(&event(EventKind::Started, "", "n1", node_started_s));
+        world.states()[0]
+    };
+    assert_eq!(served("g3", 1), Unknown);
+    assert_eq!(served("g2", 1), Good);
+    assert_eq!(served("g3", 60), Good, "it would have recorded a failure");
 }
 
 #[test]
