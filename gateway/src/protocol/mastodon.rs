@@ -113,8 +113,13 @@ impl Mastodon {
         };
         let (cache, database) = (cache.clone(), self.database.clone());
         let asking = async move {
-            let answer =
-                cache.try_get_with(question, async { database.answer(question).await.map(Ok) });
+            // Boxed, because each task that only waits for the answer would have room for the query.
+            let query = async {
+                let query = Box::pin(database.answer(question));
+                debug_assert!(size_of_val(&*query) <= Question::QUERY_BYTES);
+                query.await.map(Ok)
+            };
+            let answer = cache.try_get_with(question, query);
             answer.await.unwrap_or_else(|refusal| Err(*refusal))
         };
         let task = self.runtime.spawn(asking);

@@ -297,11 +297,7 @@ impl MastodonSession {
             Ok(_) if !has_room => self.refuse(Refusal::TOO_MANY, context),
             Ok(stream) => {
                 if let Some(question) = stream.question {
-                    context.act(Action::Lookup {
-                        question: Opaque::new(question),
-                        request: None,
-                        work: Work::default(),
-                    });
+                    self.ask(question, context);
                 } else {
                     report(self.change(Some(&stream), true), context);
                     for channel in self.not_received(&stream) {
@@ -310,6 +306,20 @@ impl MastodonSession {
                 }
                 self.streams.push(stream);
             }
+        }
+    }
+
+    /// Asks the database, unless another stream waits for the same answer.
+    fn ask(&self, question: Question, context: &mut Context<'_>) {
+        if (self.streams.iter()).all(|known| known.question != Some(question)) {
+            context.act(Action::Lookup {
+                question: Opaque::new(question),
+                request: None,
+                work: Work {
+                    bytes: question.bytes(),
+                    ..Work::default()
+                },
+            });
         }
     }
 

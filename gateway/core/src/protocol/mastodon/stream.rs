@@ -53,6 +53,19 @@ pub enum Question {
     List(AccountId, i64),
 }
 
+impl Question {
+    /// The memory of a query while it waits for the database.
+    pub const QUERY_BYTES: usize = 10 * 1_024;
+
+    /// The memory that the question takes for its client. All clients share a query about feeds.
+    pub(super) fn bytes(self) -> usize {
+        match self {
+            Self::Feeds(_) => 0,
+            Self::List(..) => Self::QUERY_BYTES,
+        }
+    }
+}
+
 /// The statuses that the instance keeps out of a stream.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Hidden {

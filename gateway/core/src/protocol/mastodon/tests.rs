@@ -107,6 +107,21 @@ fn a_stream_that_is_left_before_the_database_answers_never_begins() {
 }
 
 #[test]
+fn streams_that_wait_for_the_same_answer_share_one_lookup() {
+    let (mut client, _) = connect("stream=hashtag&tag=a");
+    let is_lookup = |action: &Action| matches!(action, Action::Lookup { .. });
+    let subscribe =
+        |tag| json!({ "type": "subscribe", "stream": "hashtag", "tag": tag }).to_string();
+    let second = client.receive(&subscribe("b"));
+    assert!(!second.actions.iter().any(is_lookup));
+    let begun = allow(&mut client, Question::Feeds("topic")).actions;
+    let channels = begun.iter().filter(|it| matches!(it, Action::Subscribe(_)));
+    assert_eq!(channels.count(), 2);
+    let third = client.receive(&subscribe("c"));
+    assert!(third.actions.iter().any(is_lookup));
+}
+
+#[test]
 fn each_of_many_spellings_gets_its_own_frame() {
     let event = Event::new(&"e".into(), "1".into());
     for label in (0..20).chain(0..20) {
