@@ -114,16 +114,23 @@ pub(crate) fn least_victim(bytes: usize, connections: usize) -> usize {
     bytes / connections.max(1) / 2
 }
 
-/// The connections that have to go, so that this many bytes become free. Sizes are rounded down to a
-/// power of two, and the youngest of equals go first. So clients that return do not displace their equals.
+/// The connections that have to go, so that this many bytes become free. Of those in one
+/// class of sizes, the youngest go first. So clients that return do not displace their equals.
 pub fn choose_largest<K>(mut all: Vec<Holder<K>>, mut excess: usize) -> Vec<Holder<K>> {
-    all.sort_by_key(|holder| Reverse((holder.bytes.checked_ilog2(), holder.since)));
+    all.sort_by_key(|holder| Reverse((size_class(holder.bytes), holder.since)));
     let goes = |holder: &Holder<K>| {
         let goes = excess > 0;
         excess = excess.saturating_sub(holder.bytes);
         goes
     };
     all.into_iter().take_while(goes).collect()
+}
+
+/// A size without all but its two highest bits: 8, 12, 16, 24 KiB and so on. In wider classes, an ordinary
+/// newcomer would go before a crowd whose clients have almost twice as much.
+fn size_class(bytes: usize) -> usize {
+    let dropped = bytes.checked_ilog2().unwrap_or(0).saturating_sub(1);
+    bytes >> dropped << dropped
 }
 
 #[cfg(test)]
@@ -222,5 +229,15 @@ mod tests {
         assert_eq!(chosen(0), [0; 0]);
         assert_eq!(chosen(200_001), [3, 2]);
         assert_eq!(chosen(usize::MAX), [3, 2, 1, 0]);
+    }
+
+    #[test]
+    fn a_connection_never_goes_before_one_with_half_as_much_again() {
+        for bytes in 2..100_000 {
+            assert!(
+                size_class(bytes) < size_class(bytes + bytes.div_ceil(2)),
+                "{bytes}"
+            );
+        }
     }
 }
