@@ -657,6 +657,10 @@ impl Node {
                     self.effects.push_back(round);
                 }
             }
+            // A worker waits for room in the mailbox of the egress. The other tasks send little.
+            if self.is_egress_paused && self.effects.len() >= MAILBOX - ROUND {
+                break;
+            }
             let worker = &mut self.workers[at];
             let want =
                 |worker: &mut Worker| Some(vec![worker.recruiter.next(now, &worker.shards)?]);
@@ -692,6 +696,7 @@ impl Node {
                         entry.fence.0,
                     );
                 } else if !trace.is_inherited(&position) {
+                    let first = trace.entries.len();
                     trace.add(Fact::Published {
                         node,
                         fence: entry.fence.0,
@@ -699,6 +704,11 @@ impl Node {
                         position,
                         order: order_of(&entry.publication),
                     });
+                    // It has aged while it waited for a standby or a disk.
+                    let recorded = trace.recorded.get(&position);
+                    if recorded.is_some_and(|(known, _)| *known == entry.publication) {
+                        trace.backdate(first, position);
+                    }
                 }
             }
             ToEgress::Reply {

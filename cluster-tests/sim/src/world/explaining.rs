@@ -102,10 +102,7 @@ impl World {
             .as_ref()
             .map(|message| message.position.parse());
         let (position, order) = match about {
-            Some(Ok(other)) if other != position => (
-                other,
-                workload::order_of(&self.trace.recorded.get(&other)?.0),
-            ),
+            Some(Ok(other)) if other != position => (other, self.order_at(other)?),
             _ => (position, order),
         };
         let (claim, case) = self.claim_of(&found);
@@ -118,6 +115,17 @@ impl World {
             claim,
         });
         Some(())
+    }
+
+    /// The request that was published at a position. A replaced owner may have recorded another one there.
+    fn order_at(&self, position: Position) -> Option<RequestNumber> {
+        let plain = self.trace.plain(position);
+        self.trace.facts().find_map(|(_, fact)| match *fact {
+            Fact::Published {
+                position, order, ..
+            } if position == plain => Some(order),
+            _ => None,
+        })
     }
 
     fn claim_of(&self, found: &Explanation) -> (Claim, Case) {
