@@ -6,7 +6,7 @@
 //! new incarnation and state them again.
 //!
 //! An owner that has lost a roster does not know whether a user has another connection, until all
-//! gateways have stated their members. So long it withholds the leave of a user's last known one.
+//! gateways have stated their members. Until then it withholds the leave of the last known one.
 
 mod members;
 
